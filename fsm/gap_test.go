@@ -72,3 +72,11 @@ func TestGoldenSnapshotWithAGapRestoresForEver(t *testing.T) {
 	m := goldenSnapshot(t, "snapshot-gap.bin", r.m)
 	require.Equal(t, r.source().Gap, m.Sources()[0].Gap)
 }
+
+func TestAPausedSourceThatIsRemovedAtAGapLeavesNoRow(t *testing.T) {
+	r, _ := withGap(t)
+	r.apply(command.EmitterPause{EmitterRef: r.source().Ref, Paused: true})
+	r.reopen()
+	r.apply(command.ChannelDelete{Name: "c"})
+	require.Empty(t, r.reopen().Sources())
+}

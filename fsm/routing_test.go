@@ -201,3 +201,20 @@ func TestSec02PoisonIsClosedAsFilteredFromLevel5(t *testing.T) {
 	require.Equal(t, []any{uint64(1), uint64(1), true}, []any{row.Filtered, row.Poison, row.Balanced()})
 	require.Equal(t, row, ledgerOf(t, r.reopen(), "c")[0])
 }
+
+func TestAnOwnerDecidesNoFurtherWhileTooManyEventsWithAFailedFilterWait(t *testing.T) {
+	r := newRouted(t, 1, "f")
+	r.accept(spec.MaxBatchEvents + 2)
+	for _, c := range []struct{ first, last uint64 }{{1, spec.MaxBatchEvents}, {spec.MaxBatchEvents + 1, spec.MaxBatchEvents + 1}} {
+		require.EqualValues(t, spec.MaxBatchEvents+2, r.m.Undecided("n1")[0].Last)
+		v := command.VerdictRange{EmitterRef: r.info.EmitterRef, Epoch: r.info.Epoch, First: c.first, Last: c.last}
+		for seq := c.first; seq <= c.last; seq++ {
+			v.Selected, v.Failed = append(v.Selected, seq), append(v.Failed, seq)
+		}
+		require.Equal(t, command.OK, r.plain(command.Verdicts{Node: "n1", Items: []command.VerdictRange{v}}))
+	}
+	u := r.m.Undecided("n1")[0]
+	require.Greater(t, u.First, u.Last)
+	r.deliver(1, 1)
+	require.Equal(t, u.First, r.m.Undecided("n1")[0].Last)
+}

@@ -126,3 +126,12 @@ func TestPausedSourceGetsNoCleanup(t *testing.T) {
 		require.Empty(t, r.m.Sources())
 	}
 }
+
+func TestARequestWithoutACheckpointKeepsTheCommittedOne(t *testing.T) {
+	r := newSourceHarness(t)
+	r.commitSource(r.nextRequest(10))
+	req := r.nextRequest(20)
+	req.Checkpoint = nil
+	require.Equal(t, command.OK, r.commitSource(req))
+	require.Equal(t, SourceProgress{LastRequest: 20, LastStamp: r.stamp, Checkpoint: []byte{10}, Accepted: 2}, r.source().SourceProgress)
+}

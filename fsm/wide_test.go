@@ -133,3 +133,11 @@ func TestGoldenSnapshotWithRoutingWaitsAndJobsRestoresForEver(t *testing.T) {
 	require.Equal(t, live.Jobs()[0], m.Jobs()[0])
 	require.EqualValues(t, 1, ledgerOf(t, m, "c")[1].Filtered)
 }
+
+func TestTheEstimateOfNeededBytesLeavesOutWholeResolvedBlocks(t *testing.T) {
+	r := newRouted(t, 1, "")
+	r.accept(3 * blockBits)
+	r.deliver(2, 3*blockBits-1)
+	needed, total := r.m.NeededEstimate(r.index + 1)
+	require.Equal(t, 2*(total/(3*blockBits)), needed)
+}

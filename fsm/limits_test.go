@@ -1,0 +1,271 @@
+package fsm
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+func withEmitters(prefix string, n int) spec.Channel {
+	c := channelOf("c")
+	for i := range n {
+		c.Emitters = append(c.Emitters, fileEmitter(fmt.Sprint(prefix, i), 1, 0, 0))
+	}
+	return c
+}
+
+func TestEmittersAndTheLedgersOfRemovedOnesAreBounded(t *testing.T) {
+	r := newHarness(t)
+	require.Equal(t, command.TooMany, r.put(withEmitters("a", maxEmitters+1)).Status)
+	require.Equal(t, command.OK, r.put(withEmitters("a", maxEmitters)).Status)
+	r.put(withEmitters("b", 1))
+	r.put(withEmitters("c", 0))
+	rows := r.ledger("c")
+	require.Len(t, rows, maxRetired)
+	require.Equal(t, []string{"a1", "b0"}, []string{rows[0].Emitter, rows[maxRetired-1].Emitter})
+}
+
+func TestUnfinishedJobsAreBounded(t *testing.T) {
+	r := newHarness(t)
+	r.put(withEmitters("e", maxUnfinishedJobs+1))
+	r.send("c", "a")
+	for i, e := range r.m.Emitters() {
+		r.report(r.own(e), command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered})
+		start := command.JobStart{ID: r.applyIntent(i + 1), EmitterRef: e.EmitterRef, Target: e.EmitterIndex, FromLog: true}
+		_, planned := r.m.PlanJob(start)
+		require.Equal(t, planned.Status, r.jobStatus(start))
+		require.Equal(t, i == maxUnfinishedJobs, planned.Status == command.TooMany)
+	}
+}
+
+func TestAJobWithTooManyFailedKeysIsAborted(t *testing.T) {
+	for extra, want := range []command.JobState{command.JobRunning, command.JobAborted} {
+		r, e, start := withJob(t)
+		p := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 2}
+		p.Blocked = make([]uint64, maxBlockedKeys+extra)
+		require.Equal(t, command.OK, r.jobStatus(p))
+		require.Equal(t, want, r.m.Jobs()[0].State)
+	}
+}
+
+func TestSourcesAreBoundedInTheCluster(t *testing.T) {
+	r := newSourceHarness(t)
+	c := channelOf("other")
+	for i := range maxSources {
+		c.Sources = append(c.Sources, spec.Source{Name: fmt.Sprint("s", i)})
+	}
+	require.Equal(t, command.TooMany, r.put(c).Status)
+	c.Sources = c.Sources[1:]
+	require.Equal(t, command.OK, r.put(c).Status)
+}
+
+func TestAChannelWithAllItsPartitionsTakesOnlyKnownOnes(t *testing.T) {
+	r := newHarness(t)
+	r.apply(command.Feature{Level: 4})
+	c := withSource(nil)
+	r.put(c)
+	known := &event.Offset{Source: "producer", Partition: "p"}
+	r.sendWith("c", known, "")
+	req := r.nextRequest(10)
+	for i := range maxPartitions - 1 {
+		req.Offsets = append(req.Offsets, command.PartitionOffset{Partition: fmt.Sprint(i)})
+	}
+	require.Equal(t, command.TooMany, r.commitSource(req))
+	req.Offsets = req.Offsets[:maxPartitions-1]
+	require.Equal(t, command.OK, r.commitSource(req))
+
+	require.Equal(t, command.OK, r.commitSource(r.nextRequest(11)))
+	require.Equal(t, command.OK, r.sendWith("c", known, "").Status)
+	require.Equal(t, command.TooMany, r.sendWith("c", &event.Offset{Source: "producer", Partition: "q"}, "").Status)
+	c.Sources = append(c.Sources, spec.Source{Name: "t", StartOffsets: map[string]string{"p": "1:0"}})
+	require.Equal(t, command.TooMany, r.put(c).Status)
+	c.Sources[1].StartOffsets = nil
+	require.Equal(t, command.OK, r.put(c).Status)
+}
+
+func TestTheTextOfTheAuditTrailIsBounded(t *testing.T) {
+	record := AuditRecord{Actor: "1", Action: "22", Reason: "4444", RequestID: "88888888", Detail: "sixteen letters.", Targets: []string{"ab"}}
+	require.Equal(t, 128+31+16+2, record.Size(), "the size decides which records every node drops")
+
+	r := newHarness(t)
+	targets := strings.Fields(strings.Repeat(strings.Repeat("t", 1000)+" ", maxTargets))
+	require.Equal(t, command.Malformed, r.plain(command.AuditIntent{ID: intentID(1), Targets: append(targets, "t")}))
+	fit := MaxAuditBytes / (&AuditRecord{Targets: targets}).Size()
+	for i := 1; i <= fit+2; i++ {
+		require.Equal(t, command.OK, r.plain(command.AuditIntent{ID: intentID(i), Targets: targets}))
+		r.apply(command.AuditOutcome{ID: intentID(i), Result: AuditSuccess})
+	}
+	require.Len(t, r.m.Audit(AuditQuery{}), fit)
+	_, kept := r.m.AuditOf(intentID(2))
+	require.False(t, kept)
+}
+
+func TestClosedLettersAreForgottenOldestFirstAlsoInTheCheckpoint(t *testing.T) {
+	r := newHarness(t)
+	const n = maxClosed + closedChunk + 1
+	r.put(channelOf("c", fileEmitter("e", 10_000, 0, 0)))
+	e, ids := r.own(r.emitter("c", 0)), []string{}
+	for first := uint64(1); first <= n; first += 3003 { // eleven times
+		o := command.Outcome{First: first, Last: min(first+3002, n), Kind: delivery.Dead}
+		o.Positions = positions(r.send("c", make([]string, o.Last-first+1)...).Index, 0, uint32(o.Last-first+1))
+		r.report(e, o, command.Outcome{First: o.First, Last: o.Last, Kind: delivery.Discarded})
+		require.NoError(t, r.m.Checkpoint())
+		for _, p := range o.Positions {
+			ids = append(ids, DeadLetterID(e.EmitterRef, p))
+		}
+	}
+	for _, m := range []*Machine{r.m, r.reopen()} {
+		for i, known := range map[int]bool{0: false, 2*closedChunk - 1: false, 2 * closedChunk: true, n - 1: true} {
+			require.Equal(t, known, m.FindLetter(ids[i]).Closed, i)
+		}
+	}
+}
+
+func TestACarryThatContradictsTheLogIsMalformed(t *testing.T) {
+	for name, spoil := range map[string]func(*harness, *command.Carry){
+		"no events":          func(r *harness, c *command.Carry) { c.Spans, c.Body = nil, requestOf(t, c.ChannelIndex, 0, nil).Body },
+		"a broken request":   func(_ *harness, c *command.Carry) { c.Body = c.Body[:len(c.Body)-1] },
+		"too few positions":  func(_ *harness, c *command.Carry) { c.Spans = c.Spans[:1] },
+		"another channel":    func(r *harness, c *command.Carry) { c.Body = requestOf(t, c.ChannelIndex+1, 0, nil, "", "").Body },
+		"the number 0":       func(_ *harness, c *command.Carry) { c.First = 0 },
+		"a future event":     func(_ *harness, c *command.Carry) { c.First = 4 },
+		"an overflow":        func(_ *harness, c *command.Carry) { c.First = math.MaxUint64 },
+		"a future position ": func(r *harness, c *command.Carry) { c.Spans[1].Index = r.index + 1 },
+	} {
+		r, _, at := carryRig(t)
+		c := r.carryOf("c", 1, 2, 0, at)
+		spoil(r, &c)
+		require.Equal(t, command.Malformed, r.carry(c), name)
+	}
+}
+
+// The events have one size here, so the estimates are exact.
+func TestEstimatesOfBytesCountEachNeededEventOnce(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("slow", 1, 0, 0), fileEmitter("fast", 1, 0, 0)))
+	slow, fast := r.own(r.emitter("c", 0)), r.own(r.emitter("c", 1))
+	var at []event.Position
+	for i := range 4 {
+		ids := make([]string, 100)
+		for k := range ids {
+			ids[k] = fmt.Sprintf("%d%03d", i, k)
+		}
+		at = append(at, positions(r.send("c", ids...).Index, 0, 100)...)
+	}
+	c, _ := r.m.Channel("c")
+	size, request := c.Bytes/400, r.m.Written(c.Index, at[399].Index)
+	require.Positive(t, request)
+	estimate := func(below uint64) []uint64 {
+		needed, total := r.m.NeededEstimate(below)
+		return []uint64{needed / size, total / size}
+	}
+	holding := func() Holding { _, all := r.m.Holdings(); return all }
+
+	r.report(fast, command.Outcome{First: 1, Last: 350, Kind: delivery.Delivered})
+	r.report(slow, command.Outcome{First: 1, Last: 100, Kind: delivery.Delivered}, command.Outcome{First: 131, Last: 250, Kind: delivery.Delivered},
+		command.Outcome{First: 101, Last: 110, Kind: delivery.Dead, Positions: at[100:110]})
+	require.Equal(t, []uint64{0, 0}, estimate(at[100].Index))
+	require.Equal(t, []uint64{30, 100}, estimate(at[200].Index))
+	require.Equal(t, []uint64{80, 200}, estimate(at[300].Index))
+	require.Equal(t, []uint64{180, 300}, estimate(r.index+1))
+	require.EqualValues(t, 180*(size+48), holding().Needed)
+	require.InEpsilon(t, 3*request, holding().Pinned, 0.1)
+	require.Equal(t, 170*size, r.see(slow).UnresolvedBytes)
+
+	carry := r.carryOf("c", 101, 130, 0, at)
+	carry.Body = requestOf(t, c.Index, 0, nil, strings.Fields(strings.Repeat("0000 ", 30))...).Body
+	require.Equal(t, command.OK, r.carry(carry))
+	require.Equal(t, []uint64{50, 100}, estimate(at[300].Index))
+	require.Equal(t, []uint64{180, 230}, estimate(r.index+1))
+	require.EqualValues(t, 180*(size+48), holding().Needed)
+	require.InEpsilon(t, 2*request+int64(30*(size+48)), holding().Pinned, 0.1)
+	require.Equal(t, 170*size, r.see(slow).UnresolvedBytes)
+}
+
+func TestAReadOfSomethingUnknownFindsNothing(t *testing.T) {
+	r, e, _ := withJob(t)
+	m, gone, id := r.m, delivery.EmitterRef{ChannelIndex: 99, EmitterIndex: 99}, strings.Repeat("0", 32)
+	for i, answer := range [][]any{
+		found(m.Channel("x")), found(m.ChannelByIndex(99)), found(m.ChannelIs("x", nil)), found(m.ChannelIs("c", nil)), found(m.LedgerOf("x")),
+		found(m.Emitter(gone)), found(m.EmitterNamed(99, "e")), found(m.EmitterNamed(e.ChannelIndex, "x")), found(m.Ownership(gone)),
+		found(m.BatchOf(gone, 1)), found(m.BatchOf(e.EmitterRef, 9)), found(m.Retry(gone, 1)), found(m.OldestPending(gone)),
+		found(m.StuckAt(gone, 1)), found(m.FindStuck(id)), found(m.FindStuck("x")), found(m.DeadLetterOf(gone, 1)),
+		found(m.Carried(99, 1)), found(m.CarriedAt(99, event.Position{})), found(m.CarriedAt(e.ChannelIndex, event.Position{})),
+		found(m.Point(99, 1)), found(m.Offset("x", "", "")), found(m.Offset("c", "", "")), found(m.Source(99)), found(m.Rejects(1)),
+		found(m.Job([16]byte{9})), found(m.JobOf(gone)), found(m.AuditOf([16]byte{9})), found(newHarness(t).m.HashKey()),
+		{m.Batches(gone, 0, 1), m.BatchLetters(gone, 1), m.OldestLetters(99, 1), m.SettledBelow(gone), m.FindLetter(id), m.FindLetter(id[1:])},
+		{m.SeqFrom(99, 1), m.IndexBefore(99, 1), m.Written(99, 1), m.Offsets("x"), m.Undecided("n1")},
+	} {
+		for _, value := range answer {
+			require.Zero(t, value, "read %d", i)
+		}
+	}
+	require.True(t, m.Resolved(gone, 1) && m.AllResolved(gone, 1, 2), "nobody must send the events of a removed emitter")
+	require.Equal(t, []uint64{1, 2}, m.ResolvedOf(gone, 1, 2))
+}
+
+func TestOnlyPoisonThatWasLeftOutOfItsBatchLacksAVerdict(t *testing.T) {
+	for reason, never := range map[string]bool{delivery.ReasonNeverSent: true, delivery.FilterFailed + "x": true, "refused by the sink": false} {
+		require.Equal(t, never, (&DeadLetter{State: StatePoison, Reason: reason}).NeverSent(false))
+		require.True(t, (&DeadLetter{State: StatePoison, Reason: reason}).NeverSent(true))
+		require.False(t, (&DeadLetter{State: StateDead, Reason: reason}).NeverSent(true))
+	}
+}
+
+func TestALargeRequestGetsAPointOfItsOwnFromLevel5(t *testing.T) {
+	for level, want := range map[uint64]uint64{4: 1, 5: 3} {
+		r := newHarness(t)
+		r.apply(command.Feature{Level: level})
+		c := r.put(channelOf("c"))
+		for _, id := range []string{"a", "b=" + strings.Repeat("x", pointBytes), "c", "d"} {
+			r.send("c", id)
+		}
+		p, _ := r.m.Point(c.Index, 4)
+		require.Equal(t, want, p.Seq)
+	}
+}
+
+func TestTheVersionOfOffsetsChangesWithThem(t *testing.T) {
+	r := newSourceHarness(t)
+	seen := map[OffsetsVersion]bool{}
+	for _, change := range []func(){func() {}, func() { r.commitSource(r.nextRequest(10)) }, func() { r.put(channelOf("c")) }} {
+		change()
+		seen[r.m.OffsetsVersions()["c"]] = true
+	}
+	require.Len(t, seen, 3)
+}
+
+func TestACommandForSomethingUnknownIsRefusedAndChangesNothing(t *testing.T) {
+	r, e, _ := withJob(t)
+	gone := delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: 99}
+	r.apply(command.Feature{Level: FeatureLevel})
+	r.applyIntent(7)
+	for want, commands := range map[command.Status][]command.Command{
+		command.NoSuchEmitter: {
+			command.Assign{Items: []command.Assignment{{EmitterRef: gone}}}, command.EmitterPause{EmitterRef: gone}, command.Outcomes{EmitterRef: gone},
+			command.ReplayClaim{EmitterRef: gone}, command.ReplayRelease{EmitterRef: gone}, command.Discard{EmitterRef: gone},
+			command.Verdicts{Items: []command.VerdictRange{{EmitterRef: gone}}}, command.SourceGap{Source: 99}, command.GapDecision{Source: 99},
+			command.JobStart{ID: intentID(7), EmitterRef: gone, Target: e.EmitterIndex},
+		},
+		command.NoSuchChannel: {command.ChannelDelete{Name: "x"}, command.Carry{ChannelIndex: 99}},
+		command.Malformed: {
+			command.ChannelPut{Spec: []byte("{}")}, command.ChannelPut{Spec: []byte("{")}, command.JobControl{State: command.JobPaused}, command.JobProgress{},
+		},
+	} {
+		for _, c := range commands {
+			_, _, before := r.m.StateHash()
+			require.Equal(t, want, statusOf(r.apply(c)[0]), "%T", c)
+			_, _, after := r.m.StateHash()
+			before["meta"], before["applied"] = after["meta"], after["applied"]
+			require.Equal(t, before, after, "%T", c)
+		}
+	}
+}

@@ -1,0 +1,387 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/spec"
+)
+
+// inWorlds calls the function that check returns after every entry of some logs.
+func inWorlds(t *testing.T, seeds uint64, check func(t *testing.T, w *world) func(index, term uint64, data []byte, results [][]byte)) {
+	if os.Getenv("PENSTOCK_FULL") == "1" {
+		seeds *= 6
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			w := newWorld(t, seed, FeatureLevel)
+			w.each = check(t, w)
+			w.run(300)
+		})
+	}
+}
+
+// afterEntries is inWorlds for a check that needs only the state. It looks after every third entry.
+func afterEntries(t *testing.T, check func(*world)) {
+	inWorlds(t, 6, func(_ *testing.T, w *world) func(uint64, uint64, []byte, [][]byte) {
+		return func(index, _ uint64, _ []byte, _ [][]byte) {
+			if index%3 == 0 {
+				check(w)
+			}
+		}
+	})
+}
+
+// same is require.Equal at a fraction of its cost. It takes an empty slice for nil.
+func same[T any](w *world, want, got T, what string) {
+	empty := func(x T) bool { v := reflect.ValueOf(x); return v.Kind() == reflect.Slice && v.Len() == 0 }
+	if !reflect.DeepEqual(want, got) && !(empty(want) && empty(got)) {
+		require.Equal(w.t, want, got, "%s, after entry %d", what, w.index)
+	}
+}
+
+func (w *world) holds(ok bool, what string) { same(w, true, ok, what) }
+
+func found[T any](x T, ok bool) []any { return []any{x, ok} }
+
+func where[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(x T) bool { return !keep(x) })
+}
+
+// A rule that forgets to mark a row, or a loader that forgets a derived value, makes the two nodes differ.
+func TestANodeThatRestartsAfterEveryEntryAgreesWithOneThatNeverDoes(t *testing.T) {
+	view := func(m *Machine) []any {
+		return []any{m.Overview(), m.Horizon(), m.Ownerships(), m.Dedup(), m.CarriedTotal(), m.LetterTotals(), m.HistoryID(), m.Hashes(), slotsOf(m)}
+	}
+	inWorlds(t, 2, func(t *testing.T, w *world) func(uint64, uint64, []byte, [][]byte) {
+		restarted := newHarness(t)
+		return func(index, term uint64, data []byte, want [][]byte) {
+			results, err := restarted.m.Apply(index, term, data)
+			require.NoError(t, err)
+			require.NoError(t, restarted.m.Checkpoint())
+			restarted.m, err = Open(restarted.store, Config{})
+			require.NoError(t, err)
+			same(w, want, results, "the results")
+			same(w, view(w.m), view(restarted.m), "the reads")
+			rows := 0
+			for r := range w.m.mu.allRows {
+				rows++
+				w.holds(bytes.Equal(r.Value, restarted.store.rows[string(r.Table)+string(r.Key)]), "a row of "+table(r.Table).String())
+			}
+			same(w, rows, len(restarted.store.rows), "the number of rows")
+		}
+	})
+}
+
+// pendingBatches finds an emitter's closed and unresolved batches, event by event.
+func (w *world) pendingBatches(e EmitterInfo) (all []Batch) {
+	for seq := e.LowWater + 1; seq <= e.CutSeq; seq++ {
+		if !w.m.Resolved(e.EmitterRef, seq) {
+			b, ok := w.m.BatchOf(e.EmitterRef, seq)
+			w.holds(ok && b.First <= seq && seq <= b.Last, "a pending event has a batch")
+			all, seq = append(all, b), b.Last
+		}
+	}
+	return all
+}
+
+func TestAnOwnerIsOfferedExactlyItsPendingAndDecidedBatches(t *testing.T) {
+	afterEntries(t, func(w *world) {
+		for _, e := range w.m.Emitters() {
+			ref, pending := e.EmitterRef, w.pendingBatches(e)
+			want := where(pending, func(b Batch) bool { return b.Last <= e.DecidedSeq })
+			for _, limit := range []int{0, 1, 2, math.MaxInt} {
+				same(w, want[:min(limit, len(want))], w.m.Batches(ref, 0, limit), "the first batches")
+			}
+			for i, b := range want[:min(len(want), 4)] {
+				same(w, want[i+1:], w.m.Batches(ref, b.Last+1, math.MaxInt), "the later batches")
+			}
+			var resolved []uint64
+			for seq := e.LowWater; seq < e.NextSeq; seq++ {
+				if w.m.Resolved(ref, seq) {
+					resolved = append(resolved, seq)
+				}
+				same(w, w.m.Resolved(ref, seq) && w.m.Resolved(ref, seq+1), w.m.AllResolved(ref, seq, seq+1), "two resolved events")
+			}
+			same(w, resolved, w.m.ResolvedOf(ref, e.LowWater, e.NextSeq-1), "the resolved events")
+			same(w, e.NextSeq-e.LowWater-uint64(len(resolved)), e.Pending, "the pending events")
+			for _, b := range want {
+				in := func(seq uint64) bool { return b.First <= seq && seq <= b.Last }
+				excluded, failed := w.m.Excluded(ref, b)
+				same(w, where(resolved[1:], in), where(excluded, func(seq uint64) bool { return seq > e.LowWater }), "the excluded events")
+				same(w, where(w.m.mu.emitter(ref).routing.failed, in), failed, "the events whose filter failed")
+			}
+			w.checkStuck(e, pending)
+			stamp, waits := w.m.OldestPending(ref)
+			if same(w, e.Pending > 0, waits, "something waits"); waits {
+				early := w.events[e.ChannelIndex][e.LowWater].stamp - stamp
+				w.holds(early >= 0 && early < pointSpan, "the age of the oldest pending event")
+			}
+		}
+	})
+}
+
+func (w *world) checkStuck(e EmitterInfo, pending []Batch) {
+	byState := map[string][]DeadLetter{}
+	for _, b := range pending {
+		retry, failed := w.m.Retry(e.EmitterRef, b.Last)
+		l, stuck := w.m.StuckAt(e.EmitterRef, b.Last)
+		if same(w, failed && !retry.Head.IsZero() && e.Order != spec.OrderNone, stuck, "a batch is stuck"); !stuck {
+			continue
+		}
+		same(w, retry.Parked && e.OnKeyFailure == "park", l.State == StateParked, "a batch is parked")
+		same(w, int(b.Last-b.First+1)-len(w.m.ResolvedOf(e.EmitterRef, b.First, b.Last)), l.StuckEvents, "the stuck events")
+		same(w, DeadLetterID(e.EmitterRef, retry.Head), l.ID, "the id of a stuck batch")
+		same(w, found(l, true), found(w.m.FindStuck(l.ID)), "a stuck batch by its id")
+		byState[l.State] = append(byState[l.State], l)
+	}
+	for _, state := range []string{StateParked, StateRetrying} {
+		same(w, byState[state], w.m.DeadLetters(e.Channel, e.Emitter, state), "the stuck batches")
+	}
+}
+
+func (w *world) paged(q LetterQuery) (all []DeadLetter) {
+	for more := true; more; {
+		var page []DeadLetter
+		page, q.After, more = w.m.DeadLetterPage(q)
+		w.holds(len(page) == q.Limit || !more, "a page is full")
+		all = append(all, page...)
+	}
+	return all
+}
+
+func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
+	afterEntries(t, func(w *world) {
+		all := w.m.DeadLetters("", "", "")
+		same(w, all, w.paged(LetterQuery{Limit: 7}), "all pages")
+		same(w, where(all, func(l DeadLetter) bool { return l.State == StatePoison }), w.m.DeadLetters("", "", StatePoison), "the poison")
+		same(w, where(all, func(l DeadLetter) bool {
+			j, busy := w.m.JobOf(l.EmitterRef)
+			return l.State == StateDead && int(l.Redeliveries) < l.MaxRetries && !(busy && !j.FromLog && j.EmitterRef == l.EmitterRef)
+		}), w.paged(LetterQuery{Limit: 50, Replayable: true}), "the letters for a scheduled replay")
+		totals := w.m.LetterTotals()
+		for _, e := range w.m.Emitters() {
+			own := where(all, func(l DeadLetter) bool { return l.EmitterRef == e.EmitterRef })
+			want, settled := LetterTotals{Channel: e.Channel, Emitter: e.Emitter, EmitterRef: e.EmitterRef}, e.LowWater+1
+			for _, l := range own {
+				want.count(l)
+				settled = min(settled, l.Seq)
+			}
+			same(w, len(own) > 0, slices.Contains(totals, want), "the totals of an emitter")
+			same(w, settled, w.m.SettledBelow(e.EmitterRef), "the settled events")
+			for _, l := range own[:min(len(own), 6)] {
+				same(w, found(l, true), found(w.m.DeadLetterOf(e.EmitterRef, l.Seq)), "a letter by its number")
+				batch := where(own, func(x DeadLetter) bool { return x.Seq == l.Seq || x.BatchID == l.BatchID && l.BatchID != "" })
+				same(w, batch, w.m.BatchLetters(e.EmitterRef, l.Seq), "the letters of a batch")
+				_, open := w.m.DeadLetterOf(e.EmitterRef, l.Seq+1)
+				same(w, slices.ContainsFunc(own, func(x DeadLetter) bool { return x.Seq == l.Seq+1 }), open, "the next event is a letter")
+				same(w, open, len(w.m.BatchLetters(e.EmitterRef, l.Seq+1)) > 0, "the next event has a batch of letters")
+			}
+		}
+		w.checkOldestLetters(all)
+	})
+}
+
+func (t *LetterTotals) count(l DeadLetter) {
+	n, oldest := &t.Dead, &t.OldestDead
+	if l.State == StatePoison {
+		n, oldest = &t.Poison, &t.OldestPoison
+	}
+	if *n++; *n == 1 || l.Stamp < *oldest {
+		*oldest = l.Stamp
+	}
+	if l.Claimed {
+		t.Claimed++
+	}
+}
+
+func (w *world) checkOldestLetters(all []DeadLetter) {
+	for _, c := range w.m.Channels() {
+		emitters := where(w.m.Emitters(), func(e EmitterInfo) bool { return e.ChannelIndex == c.Index })
+		var want []DeadLetter
+		for _, e := range emitters {
+			own := where(all, func(l DeadLetter) bool { return l.EmitterRef == e.EmitterRef })
+			eighth := int(math.Ceil(float64(int(e.Pending)+len(own)) / 8))
+			want = append(want, where(own[:min(len(own), eighth, 12/len(emitters))], func(l DeadLetter) bool {
+				return !l.Claimed && !slices.ContainsFunc(emitters, func(e EmitterInfo) bool { return !w.m.Resolved(e.EmitterRef, l.Seq) })
+			})...)
+		}
+		same(w, want, w.m.OldestLetters(c.Index, 12), "the letters that may make room")
+	}
+}
+
+// needed returns the events of a channel that some emitter may still read.
+func (w *world) needed(c ChannelInfo) map[uint64]bool {
+	seqs := map[uint64]bool{}
+	for _, l := range w.m.DeadLetters(c.Name, "", "") {
+		seqs[l.Seq] = true
+	}
+	for _, e := range where(w.m.Emitters(), func(e EmitterInfo) bool { return e.ChannelIndex == c.Index }) {
+		for _, b := range append(w.pendingBatches(e), Batch{e.CutSeq + 1, c.Seq}) {
+			for seq := b.First; seq <= b.Last; seq++ { // both ends make the id of a batch
+				if e.Filtered == 0 || seq == b.First || seq == b.Last || !w.m.Resolved(e.EmitterRef, seq) {
+					seqs[seq] = true
+				}
+			}
+		}
+	}
+	return seqs
+}
+
+func TestTheLeaderIsToldOfEveryEventThatHoldsTheFloorAndOfNoOther(t *testing.T) {
+	afterEntries(t, func(w *world) {
+		below := w.index + 1 - w.index%17
+		all, listed := w.m.NeededBelow(below, math.MaxInt32), map[[2]uint64]uint64{}
+		for _, limit := range []int{1, 3} {
+			n := len(w.m.NeededBelow(below, limit))
+			w.holds(n <= limit && n > 0 == (len(all) > 0), "a limited list")
+		}
+		for _, x := range all {
+			for seq := x.First; seq <= x.Last; seq++ {
+				_, twice := listed[[2]uint64{x.ChannelIndex, seq}]
+				w.holds(!twice, "an event is listed once")
+				listed[[2]uint64{x.ChannelIndex, seq}] = x.Location
+			}
+		}
+		for _, c := range w.m.Channels() {
+			needed := w.needed(c)
+			for i, x := range w.events[c.Index] {
+				seq, location := uint64(i+1), uint64(0)
+				if run, ok := w.m.Carried(c.Index, seq); ok && run.First <= seq {
+					location = run.Location
+					same(w, x.Position, run.Position(seq), "the position of a carried event")
+					same(w, found(seq, true), found(run.SeqAt(x.Position)), "the number of a carried event")
+				}
+				at, isListed := listed[[2]uint64{c.Index, seq}]
+				w.holds(!isListed || needed[seq] && at == location && at < below, "a listed event is needed, where the list says")
+				w.holds(!needed[seq] || isListed || max(location, x.Index) >= below, "a needed event is listed")
+				w.holds(!needed[seq] || w.m.Floor() <= max(location, x.Index), "the floor keeps a needed event")
+			}
+		}
+		needed, total := w.m.NeededEstimate(below)
+		w.holds(needed <= total, "the needed bytes are a part of all")
+	})
+}
+
+func TestAReaderFindsEveryEventAboveTheHorizon(t *testing.T) {
+	afterEntries(t, func(w *world) {
+		for _, c := range w.m.Channels() {
+			events := w.events[c.Index]
+			for i := len(events) - 1; i >= 0 && events[i].Index >= w.m.Horizon(); i -= 7 {
+				x, seq := events[i], uint64(i+1)
+				p, ok := w.m.Point(c.Index, seq)
+				w.holds(ok && p.Seq <= seq && events[p.Seq-1].Index == p.Index, "a point lies before its event")
+				w.holds(seq-p.Seq < pointEvents+60, "a point lies near its event")
+				w.holds(w.m.IndexBefore(c.Index, x.stamp) < x.Index && w.m.IndexBefore(c.Index, x.stamp+1) > 0, "the index before a time")
+				from := w.m.SeqFrom(c.Index, x.Index)
+				w.holds(from == c.Seq+1 || events[from-1].Index >= x.Index && events[max(from, 2)-2].Index <= events[from-1].Index, "the first event from an index")
+				w.holds(x.stamp <= w.m.Stamp()-int64(c.Spec.Retention.Keep) || w.m.Kept() <= x.Index, "a young event is kept")
+			}
+		}
+		for _, j := range where(w.m.Jobs(), func(j Job) bool { return j.FromLog && !j.State.Final() }) {
+			w.holds(w.m.KeptForJobs() <= w.events[j.ChannelIndex][j.Next-1].Index, "the next event of a job is kept")
+		}
+	})
+}
+
+func TestTotalsAreTheSumsOfTheirParts(t *testing.T) {
+	afterEntries(t, func(w *world) {
+		var rows Rows
+		var carried CarriedTotal
+		var dedup uint64
+		var sum Holding
+		each, all := w.m.Holdings()
+		for _, c := range w.m.Channels() {
+			own, spans := w.rowsOf(c), carried.Spans
+			for _, run := range w.m.mu.channels[c.Index].carried.runs {
+				carried = CarriedTotal{carried.Events + run.count, carried.Bytes + run.bytes, carried.Spans + uint64(len(run.spans))}
+			}
+			got, _ := w.m.RowsOf(c.Index)
+			same(w, own, got, "the rows of a channel")
+			h := append(where(each, func(h Holding) bool { return h.Channel == c.Name }), Holding{})[0]
+			same(w, []any{own, int64(carried.Spans - spans)}, []any{h.Rows, h.Ranges}, "the holding of a channel")
+			same(w, len(w.needed(c)) > 0, h.Needed > 0, "a channel holds the log")
+			rows, dedup = Rows{rows.Letters + own.Letters, rows.Retries + own.Retries}, dedup+c.DedupBytes
+			sum = Holding{Rows: rows, Needed: sum.Needed + h.Needed, Pinned: sum.Pinned + h.Pinned, Ranges: sum.Ranges + h.Ranges}
+		}
+		_, allRows := w.m.RowsOf(0)
+		same(w, []any{rows, sum, carried, int64(carried.Spans), dedup}, []any{allRows, all, w.m.CarriedTotal(), w.m.CarriedSpans(), w.m.Dedup().Bytes}, "the totals")
+
+		want := Overview{Index: w.index, Term: w.term, Floor: w.m.Floor(), Channels: len(w.m.Channels()), DeadLetters: uint64(len(w.m.DeadLetters("", "", "")))}
+		for _, e := range w.m.Emitters() {
+			want.Emitters, want.Pending = want.Emitters+1, want.Pending+e.Pending
+		}
+		got := w.m.Overview()
+		_, want.Hash, _ = w.m.StateHash()
+		same(w, want, got, "the overview")
+	})
+}
+
+func (w *world) rowsOf(c ChannelInfo) (rows Rows) {
+	for _, e := range where(w.m.Emitters(), func(e EmitterInfo) bool { return e.ChannelIndex == c.Index }) {
+		open, slots := int64(e.Dead+e.Poison), int64(0)
+		for _, d := range w.m.mu.emitter(e.EmitterRef).letters {
+			slots += int64(len(d.letters))
+		}
+		rows.Letters += open + (slots-open)/closedPerLetter
+		rows.Retries += int64(len(where(w.pendingBatches(e), func(b Batch) bool { _, ok := w.m.Retry(e.EmitterRef, b.First); return ok })))
+	}
+	return rows
+}
+
+func TestALookUpFindsWhatTheListShows(t *testing.T) {
+	afterEntries(t, func(w *world) {
+		for _, c := range w.m.Channels() {
+			same(w, found(c, true), found(w.m.ChannelByIndex(c.Index)), "a channel by its index")
+			view := w.m.OffsetsView(c.Name)
+			same(w, w.m.OffsetsVersions()[c.Name], view.Version, "the version of offsets")
+			for _, o := range view.Offsets {
+				same(w, found(o.Offset, true), found(w.m.Offset(c.Name, o.Source, o.Partition)), "an offset")
+			}
+		}
+		owned := w.m.Ownerships()
+		same(w, len(w.m.Emitters())+len(w.m.Sources()), len(owned), "the number of owned things")
+		for _, o := range owned {
+			same(w, found(o, true), found(w.m.Ownership(o.Ref)), "an ownership")
+		}
+		for _, e := range w.m.Emitters() {
+			same(w, found(e, true), found(w.m.EmitterNamed(e.ChannelIndex, e.Emitter)), "an emitter by its name")
+		}
+		for _, x := range w.m.Sources() {
+			same(w, found(x, true), found(w.m.Source(x.Index)), "a source")
+			_, _, resumes := w.m.ResumePoint(x.Index)
+			same(w, !x.Removed, resumes, "a source resumes")
+		}
+		for _, j := range w.m.Jobs() {
+			same(w, found(j, true), found(w.m.Job(j.ID)), "a job")
+		}
+		w.checkAudit()
+	})
+}
+
+func (w *world) checkAudit() {
+	var all []AuditRecord
+	size := 0
+	w.m.ScanAudit(func(r *AuditRecord) { all, size = append(all, *r), size+r.Size() })
+	same(w, size, w.m.mu.audit.bytes, "the bytes of the trail")
+	same(w, all[:min(len(all), 100)], w.m.Audit(AuditQuery{}), "the trail")
+	open := where(all, func(r AuditRecord) bool { return r.Open })
+	same(w, open, w.m.Audit(AuditQuery{OpenOnly: true}), "the open intents")
+	n, oldest := w.m.OpenIntents()
+	same(w, []any{len(open), append(open, AuditRecord{})[0].At}, []any{n, oldest}, "the oldest open intent")
+	if len(all) < 4 {
+		return
+	}
+	same(w, found(all[1], true), found(w.m.AuditOf(all[1].ID)), "a record by its id")
+	same(w, all[2:4], w.m.Audit(AuditQuery{After: all[1].Seq, Limit: 2}), "a page of the trail")
+	newest := where(all[1:], func(r AuditRecord) bool { return r.Action != "job.end" })
+	slices.Reverse(newest)
+	same(w, newest, w.m.Audit(AuditQuery{After: all[0].Seq, Newest: true, Action: "dlq.*", Limit: 1000}), "the newest records")
+}

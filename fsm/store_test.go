@@ -1,0 +1,180 @@
+package fsm
+
+import (
+	"bytes"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
+)
+
+// brokenStore fails one of its methods, or of those of its views.
+type brokenStore struct {
+	*memStore
+	broken string
+	views  int // that are open
+}
+
+func (s *brokenStore) fail(method string, err error) error {
+	if s.broken == method {
+		return errDisk
+	}
+	return err
+}
+
+func (s *brokenStore) Write(head []byte, rows []Row) error {
+	return s.fail("Write", s.memStore.Write(head, rows))
+}
+
+func (s *brokenStore) Replace(head []byte, rows func(func(Row) bool)) error {
+	return s.fail("Replace", s.memStore.Replace(head, rows))
+}
+
+func (s *brokenStore) View() (View, error) {
+	if s.broken == "View" {
+		return nil, errDisk
+	}
+	s.views++
+	return s, nil
+}
+
+func (s *brokenStore) Rows(f func(Row) error) error { return s.fail("Rows", s.memStore.Rows(f)) }
+func (s *brokenStore) Close() error                 { s.views--; return s.fail("Close", nil) }
+
+func TestNoFailureOfTheStoreGoesUnreported(t *testing.T) {
+	source, _, _ := withJob(t)
+	stream := snapshotOf(t, source.m)
+	for _, method := range []string{"Write", "View", "Rows", "Close", "Replace"} {
+		store := &brokenStore{memStore: newMemStore()}
+		m, err := Open(store, Config{})
+		require.NoError(t, err)
+		store.broken = method
+		work := func() error {
+			if err := m.Restore(bytes.NewReader(stream)); err != nil {
+				return err
+			}
+			s, err := m.Snapshot()
+			if err != nil {
+				return err
+			}
+			if _, err := s.WriteTo(io.Discard); err != nil {
+				_ = s.Close()
+				return err
+			}
+			return s.Close()
+		}
+		require.ErrorIs(t, work(), errDisk, method)
+		if method == "Write" || method == "Replace" {
+			require.ErrorIs(t, m.Err(), errDisk, "%s is fatal", method)
+			store.broken = ""
+			require.ErrorIs(t, m.Restore(bytes.NewReader(stream)), errDisk)
+			require.ErrorIs(t, m.Checkpoint(), errDisk)
+		} else {
+			_, err = Open(store, Config{})
+			require.ErrorIs(t, err, errDisk, method)
+		}
+		require.Zero(t, store.views, method)
+	}
+}
+
+// fullDisk takes so many bytes.
+type fullDisk int
+
+func (d *fullDisk) Write(b []byte) (int, error) {
+	if *d -= fullDisk(len(b)); *d < 0 {
+		return 0, errDisk
+	}
+	return len(b), nil
+}
+
+func TestASnapshotOfSeveralBlocksIsWrittenWholeOrFails(t *testing.T) {
+	r := newHarness(t)
+	for i := range 3 {
+		r.apply(command.AuditIntent{ID: intentID(i + 1), Targets: strings.Fields(strings.Repeat(strings.Repeat("t", 999)+" ", 70))})
+	}
+	s, err := r.m.Snapshot()
+	require.NoError(t, err)
+	var b bytes.Buffer
+	n, err := s.WriteTo(&b)
+	require.NoError(t, err)
+	require.EqualValues(t, b.Len(), n)
+	require.Less(t, b.Len(), 4*snapshotBlock)
+	for _, room := range []fullDisk{0, snapshotBlock, fullDisk(n - 1)} {
+		_, err := s.WriteTo(&room)
+		require.ErrorIs(t, err, errDisk)
+	}
+
+	overview, err := InspectSnapshot(bytes.NewReader(b.Bytes()))
+	require.NoError(t, err)
+	require.Equal(t, r.m.Overview(), overview)
+	hash, err := SnapshotHash(bytes.NewReader(b.Bytes()))
+	require.NoError(t, err)
+	require.Equal(t, overview.Hash, hash)
+	_, err = InspectSnapshot(bytes.NewReader(b.Bytes()[:n-1]))
+	require.ErrorIs(t, err, ErrSnapshot)
+	_, err = SnapshotHash(bytes.NewReader(b.Bytes()[:20]))
+	require.ErrorIs(t, err, ErrSnapshot)
+
+	changed := r.m.Changed()
+	require.NoError(t, r.m.Restore(&b))
+	require.Panics(t, func() { close(r.m.mu.changed) }, "the next waiter gets a new channel")
+	<-changed
+}
+
+// A checkpoint has no checksums but the hashes in its head.
+func TestACheckpointWithADamagedMissingOrStrangeRowIsRefused(t *testing.T) {
+	w := newWorld(t, 1, FeatureLevel)
+	seen := map[byte]bool{}
+	w.each = func(uint64, uint64, []byte, [][]byte) {
+		require.NoError(t, w.m.Checkpoint())
+		for _, key := range slices.Sorted(maps.Keys(w.store.rows)) {
+			if !seen[key[0]] {
+				seen[key[0]] = true
+				checkDamagedRow(t, w.store, key)
+			}
+		}
+	}
+	w.run(400)
+	require.Greater(t, len(seen), 25)
+	for _, head := range [][]byte{w.store.head[:len(w.store.head)-1], wire.AppendUint(nil, headVersion+1)} {
+		_, err := Open(&memStore{head: head, rows: w.store.rows}, Config{})
+		require.Error(t, err)
+	}
+}
+
+func checkDamagedRow(t *testing.T, store *memStore, key string) {
+	value, name := store.rows[key], table(key[0]).String()
+	open := func(change func(rows map[string][]byte)) error {
+		rows := maps.Clone(store.rows)
+		change(rows)
+		_, err := Open(&memStore{head: store.head, rows: rows}, Config{})
+		return err
+	}
+	require.Error(t, open(func(rows map[string][]byte) { delete(rows, key) }), name)
+	require.ErrorContains(t, open(func(rows map[string][]byte) { rows[key] = value[:len(value)-1] }), name)
+	require.ErrorContains(t, open(func(rows map[string][]byte) { rows[key] = []byte{} }), "row of table "+name)
+	require.Error(t, open(func(rows map[string][]byte) { rows[key] = make([]byte, len(value)+1) }), name)
+	require.ErrorContains(t, open(func(rows map[string][]byte) { rows[key[:1]+"\xff"+key[2:]] = value }), name)
+	require.ErrorContains(t, open(func(rows map[string][]byte) { rows[string(rune(tableEnd))+key[1:]] = value }), "no such table")
+}
+
+func TestACheckpointIsDueAfterHalfOfTheAllowedChanges(t *testing.T) {
+	r, e, at := carryRig(t)
+	r.m.cfg.DirtyBytes = 4 * entryWeight
+	require.NoError(t, r.m.Checkpoint())
+	for _, due := range []bool{false, false, true} {
+		require.Equal(t, due, r.m.CheckpointDue())
+		r.apply(command.Tick{})
+	}
+	for _, change := range []func(){func() { r.send("c", "a") }, func() { r.report(e) }, func() { r.carry(r.carryOf("c", 1, 2, 0, at)) }} {
+		require.NoError(t, r.m.Checkpoint())
+		change()
+		require.Greater(t, r.m.Unsaved(), int64(entryWeight), "events, outcomes and carries weigh more than an empty entry")
+	}
+}
