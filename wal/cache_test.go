@@ -1,7 +1,9 @@
 package wal
 
 import (
+	"math/rand/v2"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -126,4 +128,50 @@ func TestHeadReadLeavesALargePayloadOnTheDisk(t *testing.T) {
 	require.ErrorAs(t, err, &damage)
 	require.EqualValues(t, 2, damage.Index)
 	require.NoError(t, l.Close())
+}
+
+func TestTheCacheIsAlwaysTheLongestEndOfTheLogThatFits(t *testing.T) {
+	c, chance := tailCache{limit: 200 * (entryOverhead + 10)}, rand.New(rand.NewPCG(1, 2))
+	var want []*raft.Log
+	next, size := uint64(1000), func() (n int64) {
+		for _, e := range want {
+			n += int64(entryOverhead + len(e.Data) + len(e.Extensions))
+		}
+		return n
+	}
+	for step := range uint64(1500) {
+		if chance.IntN(20) == 0 {
+			n := min(chance.IntN(8), len(want))
+			want, next = want[:len(want)-n], next-uint64(n)
+			c.truncate(next)
+		} else {
+			e := &raft.Log{Index: next, Term: step, Data: make([]byte, chance.IntN(10)), Extensions: make([]byte, chance.IntN(10))}
+			if step%500 >= 498 { // one that just fits, and one that does not
+				e.Data, e.Extensions = make([]byte, c.limit-entryOverhead+int64(step%2)), nil
+			}
+			c.add(e)
+			for want, next = append(want, e), next+1; size() > c.limit; {
+				want = want[1:]
+			}
+		}
+		require.Equal(t, size(), c.bytes)
+		var got raft.Log
+		require.False(t, c.get(next, &got) || c.get(next-uint64(len(want))-1, &got))
+		require.False(t, slices.ContainsFunc(want, func(e *raft.Log) bool { return !c.get(e.Index, &got) || got.Term != e.Term }), "step %d", step)
+	}
+}
+
+func TestCutEntriesLeaveTheCacheAndNoReadKeepsAFileOpen(t *testing.T) {
+	disk := &countingFS{FS: memfs.New()}
+	l := mustOpen(t, disk)
+	require.NoError(t, l.StoreLogs([]*raft.Log{entry(1, 1, headFrom), entry(2, 1, 10), entry(3, 1, 10)}))
+	require.NoError(t, l.DeleteRange(3, 3))
+	require.EqualValues(t, entryOverhead+10, l.Stats().CacheBytes)
+	left, err := l.GetHead(1, new(raft.Log))
+	require.NoError(t, err)
+	require.Equal(t, headFrom, left)
+	require.NoError(t, l.Reset(10, 2))
+	require.Zero(t, l.Stats().CacheBytes)
+	require.NoError(t, l.Close())
+	require.Zero(t, disk.open.Load())
 }

@@ -73,3 +73,26 @@ func TestPacksPassASlowLink(t *testing.T) {
 		})
 	}
 }
+
+func TestEachMissingPermissionStopsTheStart(t *testing.T) {
+	for left, refused := 0, true; refused; left++ {
+		simulate(t, func(t *testing.T, o *objects) {
+			store, requests := o.connect(), 0
+			refused = false
+			store.set(func(method, key string) fault {
+				if requests++; requests != left+1 {
+					return healthy(method, key)
+				}
+				refused = true
+				return fault{refusal: ErrRefused}
+			})
+			_, err := Open(t.Context(), store, NewMetrics(nil), quiet)
+			if refused {
+				require.ErrorIs(t, err, ErrRefused, "request %d", left+1)
+				return
+			}
+			require.NoError(t, err)
+			require.Len(t, store.takeCount(), 4, "the probe uses every method")
+		})
+	}
+}

@@ -1,7 +1,9 @@
 package bucket
 
 import (
+	"context"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -87,5 +89,100 @@ func TestALateSweepSparesTheObjectsOfSuccessorsAndStrangers(t *testing.T) {
 		last, err := b.bucket.LastAudit(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, 19, last)
+	})
+}
+
+func TestAnImportedLogIsTakenOverAtOnceAndReplacesNoOther(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a, empty := newHolder(t, o), &objects{data: map[string][]byte{}}
+		a.write(5)
+		b, err := Open(t.Context(), empty.connect(), NewMetrics(nil), quiet)
+		require.NoError(t, err)
+		head, broken := Head{ClusterID: [16]byte{9}, Epoch: 7}, a.source(2)
+		broken.Entry = func(uint64) (Entry, error) { return Entry{}, errDisk }
+		require.ErrorIs(t, b.Import(t.Context(), head, broken), errDisk)
+		_, err = b.Head(t.Context())
+		require.ErrorIs(t, err, ErrNotFound, "an interrupted import leaves no log")
+
+		require.NoError(t, b.Import(t.Context(), head, a.source(2)))
+		require.ErrorIs(t, b.Import(t.Context(), head, a.source(2)), ErrFenced)
+		began := time.Now()
+		c := newHolder(t, empty)
+		require.Less(t, time.Since(began), time.Second)
+		require.Equal(t, a.entries, c.entries)
+		require.EqualValues(t, 8, c.Claimed().Epoch)
+		require.Equal(t, Snapshot{Index: 5, Base: 2, BaseTerm: 1}, c.collector.Snapshot())
+		require.Equal(t, Mark{Index: 5}, c.collector.Collected())
+	})
+}
+
+func TestAFailedCollectionLeavesTheLogAsItWas(t *testing.T) {
+	for _, failing := range []string{"state", "entry", snapshotPrefix, packPrefix, catalogPrefix} {
+		simulate(t, func(t *testing.T, o *objects) {
+			a := newHolder(t, o)
+			a.write(3)
+			src := a.source(1)
+			switch failing {
+			case "state":
+				src.State = iotest.ErrReader(errDisk)
+			case "entry":
+				src.Entry = func(uint64) (Entry, error) { return Entry{}, errDisk }
+			}
+			a.store.set(only(methodPut, failing, fault{refusal: err503}))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			require.Error(t, a.collector.Collect(ctx, a.Durable(), src), failing)
+			require.Zero(t, a.collector.Collected())
+			require.NoError(t, a.Release(t.Context()))
+			require.Equal(t, a.entries, newHolder(t, o).entries)
+		})
+	}
+}
+
+func TestACollectionReadsOnlyEntriesThatTheLocalLogStillHas(t *testing.T) {
+	for base, packs := range map[uint64]int{0: 1, 1: 2, 3: 2} {
+		simulate(t, func(t *testing.T, o *objects) {
+			a := newHolder(t, o)
+			a.write(3)
+			require.NoError(t, a.collect(t.Context(), 0))
+			a.write(3)
+			src := Source{Base: base, Entry: func(index uint64) (Entry, error) {
+				require.Greater(t, index, base)
+				return a.entries[index-1], nil
+			}}
+			require.NoError(t, a.collector.Collect(t.Context(), a.Durable(), src))
+			written := o.keys(packPrefix)
+			require.Len(t, written, packs)
+			require.NoError(t, a.collector.Collect(t.Context(), a.Durable(), src))
+			require.Equal(t, written, o.keys(packPrefix), "without new entries, no pack is written")
+			require.NoError(t, a.collect(t.Context(), 6))
+			require.Empty(t, o.keys(packPrefix), "the snapshot needs no entry")
+		})
+	}
+}
+
+func TestAuditRecordsAreStoredOnceAndTheNewestIsFoundOnAnyPage(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		o.data[auditPrefix+"notes"] = []byte("x")
+		b := newProcess(t, o).follower.bucket
+		for last := range uint64(50) {
+			require.NoError(t, b.PutAudit(t.Context(), last, []byte("first")))
+		}
+		require.NoError(t, b.PutAudit(t.Context(), 0, []byte("second")))
+		require.Equal(t, "first", string(o.data[o.keys(auditPrefix)[0]]))
+		last, err := b.LastAudit(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, 49, last)
+	})
+}
+
+func TestTheBaseOfASnapshotNeverGoesDown(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		for _, base := range []uint64{3, 1} {
+			a.write(3)
+			require.NoError(t, a.collect(t.Context(), base))
+		}
+		require.Equal(t, Snapshot{Index: 6, Base: 3, BaseTerm: 1}, a.collector.Snapshot())
 	})
 }

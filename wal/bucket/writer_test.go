@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -76,4 +77,86 @@ func TestRequestsFollowTimeAndNotEntries(t *testing.T) {
 			require.InDelta(t, 4*10.5, a.store.takeCount()[methodPut], 1)
 		})
 	}
+}
+
+func TestAnEntryIsAcknowledgedOnlyWhenItsObjectIsInTheBucket(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		a.write(1)
+		require.Zero(t, a.Unsynced())
+		a.store.set(only(methodPut, logPrefix, fault{refusal: err503}))
+		index := a.add(0)
+		require.Positive(t, a.Unsynced())
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorContains(t, a.WaitDurable(index, ctx.Done()), "in time")
+		require.Equal(t, Mark{window + 1, 1}, a.Durable())
+		a.Close()
+		require.ErrorIs(t, a.WaitDurable(index, nil), ErrClosed)
+		require.NoError(t, a.WaitDurable(index-1, nil))
+	})
+}
+
+func TestAWriterTakesOnlyTheNextEntryAndNoneAfterItsEnd(t *testing.T) {
+	for _, end := range []error{ErrClosed, ErrFenced} {
+		simulate(t, func(t *testing.T, o *objects) {
+			a := newHolder(t, o)
+			a.write(1)
+			require.ErrorContains(t, a.Append(Entry{Index: 1}), "want entry 2")
+			require.ErrorContains(t, a.Append(Entry{Index: 3}), "want entry 2")
+			if end == ErrClosed {
+				require.NoError(t, a.Release(t.Context()))
+			} else {
+				a.store.set(only(methodPut, headKey, fault{refusal: err503}))
+				newHolder(t, o)
+				require.Error(t, a.Confirm(t.Context()))
+			}
+			require.ErrorIs(t, a.Append(Entry{Index: 2}), end)
+			require.ErrorIs(t, a.Release(t.Context()), end)
+			<-a.Done()
+		})
+	}
+}
+
+func TestAnIdleHolderLearnsOfATakeOverFromItsNextBeat(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		a.store.set(away)
+		newHolder(t, o)
+		a.store.set(healthy)
+		time.Sleep(beatEvery)
+		require.ErrorIs(t, a.Err(), ErrFenced)
+	})
+}
+
+func TestDuringAnOutageAWaitEndsWithItsContext(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		a.store.set(away)
+		a.store.takeCount()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorIs(t, a.Confirm(ctx), context.DeadlineExceeded)
+		require.InDelta(t, time.Minute/(longestPause*3/4), a.store.takeCount()[methodGet], 20, "the retries back off")
+		require.NoError(t, a.Err(), "an impatient reader does not end the writer")
+		_, err := a.bucket.LastAudit(ctx)
+		require.Error(t, err)
+		require.Error(t, a.bucket.PutAudit(ctx, 1, []byte("{}\n")))
+		require.ErrorIs(t, a.Release(ctx), ErrClosed)
+	})
+}
+
+func TestAFullObjectDoesNotWaitForTheFlushAndTakesNoMore(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		a.write(1)
+		began := time.Now()
+		full := a.add(objectBytes - entryHeaderBytes - 1)
+		small := a.add(0)
+		require.NoError(t, a.WaitDurable(full, nil))
+		require.Less(t, time.Since(began), testFlush/2)
+		require.Equal(t, full, a.Durable().Index)
+		require.NoError(t, a.WaitDurable(small, nil))
+		require.Greater(t, time.Since(began), testFlush)
+	})
 }
