@@ -1,0 +1,194 @@
+package emit
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
+)
+
+// troubled is a graveyard that notes its outcomes, and whose methods can fail.
+type troubled struct {
+	*graveyard
+	outcomes []Outcome
+	fails    map[string]int // how often each method still fails
+}
+
+func (g *troubled) fail(method string) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.fails[method]--; g.fails[method] >= 0 {
+		return errRefused
+	}
+	return nil
+}
+
+func (g *troubled) Propose(ctx context.Context, outcomes []Outcome) error {
+	if err := g.fail("Propose"); err != nil {
+		return err
+	}
+	g.mu.Lock()
+	g.outcomes = append(g.outcomes, outcomes...)
+	g.mu.Unlock()
+	return g.graveyard.Propose(ctx, outcomes)
+}
+
+func (g *troubled) Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error) {
+	if err := g.fail("Find"); err != nil {
+		return OpenLetter{}, delivery.LetterOpen, err
+	}
+	return g.graveyard.Find(ctx, id)
+}
+
+func (g *troubled) Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error) {
+	all, _ := g.graveyard.Load(ctx, letters)
+	if g.fail("Load a part") != nil {
+		return all[1:], nil
+	}
+	return all, g.fail("Load")
+}
+
+func (g *troubled) Claim(ctx context.Context, c Claim, seqs []uint64) ([]delivery.LetterState, error) {
+	all, _ := g.graveyard.Claim(ctx, c, seqs)
+	if g.fail("Claim a part") != nil {
+		return all[1:], nil
+	}
+	return all, g.fail("Claim")
+}
+
+func (g *troubled) ReleaseStale(context.Context) error { return g.fail("ReleaseStale") }
+
+func (g *troubled) claimed() (n int) {
+	g.change(func(l *grave) { n += int(l.holder[0]) }, 1, 2, 3)
+	return n
+}
+
+// withBatchOfLetters has three dead letters of one batch. choose may be nil.
+func withBatchOfLetters(t *testing.T, choose func(context.Context, []OpenLetter) ([]Choice, error), test func(*testing.T, *harness, *troubled, *Replayer)) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), &troubled{graveyard: newGraveyard(3), fails: map[string]int{}}
+		g.change(func(l *grave) { l.Shared, l.BatchID = true, "batch" }, 1, 2, 3)
+		deps := ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Target: w.target(config())}, Letters: g}
+		deps.Choose = choose
+		r, err := NewReplayer(t.Context(), ReplayConfig{Config: config()}, deps)
+		require.NoError(t, err)
+		defer r.Close()
+		test(t, w, g, r)
+	})
+}
+
+func replayAll(t *testing.T, r *Replayer, claim Claim, dryRun bool) []ReplayState {
+	all, err := r.Replay(t.Context(), claim, []string{"id1", "id2", "id3"}, dryRun)
+	require.NoError(t, err)
+	synctest.Wait()
+	return states(all)
+}
+
+func choices(all ...Choice) func(context.Context, []OpenLetter) ([]Choice, error) {
+	return func(context.Context, []OpenLetter) ([]Choice, error) { return all, nil }
+}
+
+func TestAReplaySendsClosesOrRefusesEachLetterAsTheSelectionSays(t *testing.T) {
+	withBatchOfLetters(t, choices(Choice{}, Choice{Filtered: true}, Choice{Refusal: "no"}), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		require.Equal(t, []ReplayState{ReplayWould, ReplayWouldFilter, ReplayForbidden}, replayAll(t, r, operator, true))
+		require.Zero(t, g.claims)
+		require.Equal(t, []ReplayState{ReplayDelivered, ReplayFiltered, ReplayForbidden}, replayAll(t, r, operator, false))
+		require.Len(t, w.sends, 1)
+		require.Equal(t, []uint64{1}, w.sends[0].seqs)
+		require.ElementsMatch(t, []Outcome{
+			{First: 1, Last: 1, Kind: delivery.Replayed, Attempts: 1, Status: 200, At: w.began}, {First: 2, Last: 2, Kind: delivery.Filtered, At: w.began},
+		}, g.outcomes)
+		require.Len(t, g.volume, 2)
+		require.True(t, g.volume[0].Closed && g.volume[1].Closed)
+	})
+}
+
+func TestEachPartOfABatchIsSentUnderAnIDOfItsOwn(t *testing.T) {
+	var ids []string
+	for _, choose := range [][]Choice{{{}, {}, {}}, {{Refusal: "no"}, {}, {}}, {{}, {}, {Refusal: "no"}}} {
+		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, _ *troubled, r *Replayer) {
+			replayAll(t, r, operator, false)
+			require.NotContains(t, ids, w.order()[0])
+			ids = append(ids, w.order()...)
+		})
+	}
+	require.Equal(t, "batch", ids[0])
+}
+
+func TestASelectionThatFailsLetsNothingThroughUnlessItIsIgnored(t *testing.T) {
+	fails := func(context.Context, []OpenLetter) ([]Choice, error) { return nil, errRefused }
+	withBatchOfLetters(t, fails, func(t *testing.T, w *harness, _ *troubled, r *Replayer) {
+		require.Equal(t, []ReplayState{ReplayNotDelivered, ReplayNotDelivered, ReplayNotDelivered}, replayAll(t, r, operator, false))
+		require.Empty(t, w.order())
+		require.Equal(t, ReplayDelivered, replayAll(t, r, Claim{ID: operator.ID, IgnoreFilter: true}, false)[0])
+	})
+}
+
+func TestAReplayThatFailsBeforeItsAttemptSendsNothingAndKeepsNoClaim(t *testing.T) {
+	for _, method := range []string{"Find", "Claim", "Claim a part", "Load", "Load a part"} {
+		withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+			g.fails[method] = 100
+			require.Equal(t, []ReplayState{ReplayNotDelivered, ReplayNotDelivered, ReplayNotDelivered}, replayAll(t, r, operator, false), method)
+			require.Empty(t, w.order(), method)
+			require.Zero(t, g.claimed(), method)
+		})
+	}
+}
+
+func TestABatchIsClaimedWholeOrNotAtAll(t *testing.T) {
+	for _, choose := range [][]Choice{{{}, {}, {}}, {{Filtered: true}, {Filtered: true}, {Filtered: true}}} {
+		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+			g.letters[2].holder = [16]byte{8}
+			require.Equal(t, []ReplayState{ReplayInProgress, ReplayInProgress, ReplayInProgress}, replayAll(t, r, operator, false))
+			require.Empty(t, w.order())
+			require.Empty(t, g.outcomes)
+			require.Equal(t, 8, g.claimed(), "only the other replay's claim is left")
+		})
+	}
+}
+
+func TestTheResultOfAReplayIsProposedUntilItIsCommittedAndThenReachesTheVolume(t *testing.T) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		g.fails["Propose"] = 3
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400, Reason: "bad\n", Body: foreign.Stored([]byte("body"))})
+		require.Equal(t, ReplayNotDelivered, replayAll(t, r, operator, false)[0])
+		require.Equal(t, (20+40+80)*time.Millisecond, time.Since(w.began))
+		require.Equal(t, []Outcome{
+			{First: 1, Last: 3, Kind: delivery.ReplayFailed, Attempts: 1, At: w.began, Class: delivery.ClassPermanent, Status: 400, Reason: "bad "},
+		}, g.outcomes)
+		require.Equal(t, ReplayResult{
+			Letter:  OpenLetter{ID: "id1", Seq: 1, Redeliveries: 1, BatchID: "batch", Shared: true},
+			Attempt: delivery.Attempt{At: w.began, Class: delivery.ClassPermanent, Status: 400, Reason: "bad ", Body: foreign.Stored([]byte("body"))},
+		}, g.volume[0])
+	})
+}
+
+func TestAReplayerIsPreparedOnlyWhenItsOldClaimsAreReleased(t *testing.T) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		g.fails["ReleaseStale"] = 5
+		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
+		defer cancel()
+		require.False(t, r.Prepare(ctx))
+		require.True(t, r.Prepare(t.Context()))
+		require.Equal(t, 4500*time.Millisecond, time.Since(w.began))
+	})
+}
+
+func TestEachMissingPartOfAReplayerIsRefused(t *testing.T) {
+	w, g := newHarness(t), newGraveyard(0)
+	for i, drop := range []func(*ReplayConfig, *ReplayDeps){
+		func(_ *ReplayConfig, d *ReplayDeps) { d.Proposer = nil }, func(_ *ReplayConfig, d *ReplayDeps) { d.Lease = nil },
+		func(_ *ReplayConfig, d *ReplayDeps) { d.Target = nil }, func(_ *ReplayConfig, d *ReplayDeps) { d.Letters = nil },
+		func(c *ReplayConfig, _ *ReplayDeps) { c.Semantics = "" },
+	} {
+		cfg, deps := ReplayConfig{Config: config()}, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Target: w.target(config())}, Letters: g}
+		drop(&cfg, &deps)
+		_, err := NewReplayer(t.Context(), cfg, deps)
+		require.Error(t, err, i)
+	}
+}
