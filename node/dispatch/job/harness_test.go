@@ -42,6 +42,8 @@ type harness struct {
 	mu       sync.Mutex
 	attempts int
 	taken    []taken
+
+	atOnce, mostAtOnce int // attempts that run
 }
 
 type taken struct {
@@ -71,9 +73,14 @@ func atLevel(t *testing.T, level uint64, order spec.Order, batch int, test func(
 
 // Deliver takes between 10 and 70 ms, so concurrent batches overtake each other.
 func (h *harness) Deliver(_ context.Context, b *emit.Batch) emit.Result {
+	h.mu.Lock()
+	h.atOnce++
+	h.mostAtOnce = max(h.mostAtOnce, h.atOnce)
+	h.mu.Unlock()
 	time.Sleep(time.Duration(7-b.First%7) * 10 * time.Millisecond)
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.atOnce--
 	h.attempts++
 	res := h.answer(b)
 	for _, d := range b.Deliveries {

@@ -1,0 +1,276 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
+)
+
+func (h *harness) preview(c command.JobStart, to string, limit uint64) (Preview, error) {
+	c.EmitterRef, c.Target = h.Emitter("c", "e").EmitterRef, h.Emitter("c", to).EmitterIndex
+	j, res := h.Machine.PlanJob(c)
+	require.Equal(h.t, command.OK, res.Status)
+	return h.service(h.log).Preview(h.t.Context(), &j, limit)
+}
+
+// unreadable makes reads of the entry with the event seq fail, until the result is called.
+func (h *harness) unreadable(seq int, err error) (mend func()) {
+	log := h.Log.(*testbed.MemLog)
+	log.BeforeRead = func(index uint64) error {
+		if index == h.positions[seq-1].Index {
+			return err
+		}
+		return nil
+	}
+	return func() { log.BeforeRead = nil }
+}
+
+// sources are a job over dead letters, a copy of them, and a job over the log.
+var sources = []struct {
+	start command.JobStart
+	to    string
+}{{command.JobStart{}, "e"}, {command.JobStart{}, "other"}, {command.JobStart{FromLog: true}, "e"}}
+
+func (h *harness) addEmitter(e spec.Emitter) {
+	e.Name, e.Kind = "other", spec.KindStdout
+	h.channel.Emitters = append(h.channel.Emitters, e)
+	h.Put(h.channel)
+}
+
+func TestADryRunCountsWhatTheJobThenDoes(t *testing.T) {
+	for _, s := range sources {
+		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+			h.addEmitter(spec.Emitter{})
+			oldest := h.Now().Add(time.Millisecond).UnixNano()
+			h.finished(5, delivery.Dead, 503)
+			h.finished(5, delivery.Dead, 503)
+			s.start.Type = "t.1"
+			p, err := h.preview(s.start, s.to, 100)
+			require.NoError(t, err)
+			require.Equal(t, Preview{Selected: 5, Batches: 5, Skipped: 5, Oldest: oldest, Complete: true}, p)
+			part, err := h.preview(s.start, s.to, 2)
+			require.NoError(t, err)
+			require.Equal(t, Preview{Selected: 2, Batches: 2, Skipped: 1, Oldest: oldest}, part)
+			require.Zero(t, h.attempts)
+			h.start(s.start, s.to)
+			h.finish(p.Selected, 0, p.Skipped, 0)
+			require.ElementsMatch(t, []uint64{1, 3, 5, 7, 9}, h.seqs())
+		})
+	}
+}
+
+func TestRefusedEventsAreCountedOnceHoweverManyThereAre(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		const n = 2*maxRefused + 1
+		h.finished(n, delivery.Dead, 503)
+		h.addEmitter(spec.Emitter{Filter: `data.id == "65"`})
+		p, err := h.preview(command.JobStart{}, "other", 100)
+		require.NoError(t, err)
+		require.Equal(t, []uint64{1, n - 1, n - 1}, []uint64{p.Selected, p.Refused, p.Skipped})
+		require.Contains(t, p.Refusal, "--ignore-filter")
+		h.start(command.JobStart{}, "other")
+		h.finish(1, n-1, 0, 0)
+	})
+}
+
+func TestAJobSkipsNothingThatItCannotReadYet(t *testing.T) {
+	for _, s := range sources {
+		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+			h.addEmitter(spec.Emitter{})
+			for range 3 {
+				h.finished(2, delivery.Dead, 503)
+			}
+			mend := h.unreadable(3, errors.New("the disk is busy"))
+			_, err := h.preview(s.start, s.to, 100)
+			require.ErrorContains(t, err, "the disk is busy")
+			h.start(s.start, s.to)
+			before := h.ReadIndexCalls.Load()
+			h.runFor(time.Minute)
+			require.EqualValues(t, 3, h.job().Next)
+			require.Less(t, h.ReadIndexCalls.Load()-before, int64(2*time.Minute/restartPause), "it pauses between two tries")
+			mend()
+			h.finish(6, 0, 0, 0)
+			require.Equal(t, 6, h.attempts)
+		})
+	}
+}
+
+func TestEventsOfALostEntryAreCountedAsGone(t *testing.T) {
+	for _, s := range sources {
+		inVirtualTime(t, spec.OrderNone, 2, func(t *testing.T, h *harness) {
+			h.addEmitter(spec.Emitter{})
+			for range 3 {
+				h.finished(64, delivery.Dead, 503)
+			}
+			h.unreadable(65, &logread.LostError{Index: h.positions[64].Index})
+			p, err := h.preview(s.start, s.to, 1000)
+			require.NoError(t, err)
+			require.Equal(t, []uint64{128, 64}, []uint64{p.Selected, p.Gone})
+			h.start(s.start, s.to)
+			h.finish(128, 0, 0, 64)
+		})
+	}
+}
+
+func TestAJobsBatchesKeepToTheTargetsLimitOfBytes(t *testing.T) {
+	for slack, batches := range map[int]int{-1: 8, 0: 4} {
+		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+			h.finished(8, delivery.Dead, 503)
+			c, _ := h.Machine.Channel("c")
+			h.addEmitter(spec.Emitter{Batch: spec.Batch{Events: 100, Bytes: spec.Size(int(c.Bytes)/4 + slack)}})
+			h.start(command.JobStart{}, "other")
+			h.finish(8, 0, 0, 0)
+			ids := map[string]bool{}
+			for _, x := range h.taken {
+				ids[x.batch] = true
+			}
+			require.Len(t, ids, batches)
+		})
+	}
+}
+
+func TestAJobOverTheLogBeginsAtItsTimeOrIndex(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(2, delivery.Delivered, 200)
+		since := h.Now().Add(time.Millisecond).UnixNano()
+		h.finished(2, delivery.Delivered, 200)
+		for _, start := range []command.JobStart{{FromLog: true, Since: since}, {FromLog: true, FromIndex: h.positions[2].Index}} {
+			h.start(start, "e")
+			h.finish(2, 0, 2, 0)
+		}
+		require.ElementsMatch(t, []uint64{3, 4, 3, 4}, h.seqs())
+	})
+}
+
+func TestAJobTakesHalfOfTheEmittersSlots(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.channel.Emitters[0].Concurrency = 8
+		h.Put(h.channel)
+		h.finished(100, delivery.Dead, 503)
+		h.start(command.JobStart{}, "e")
+		h.finish(100, 0, 0, 0)
+		require.Equal(t, 4, h.mostAtOnce)
+	})
+}
+
+func TestAJobSendsNothingBeforeItsOwnerHasCaughtUp(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(2, delivery.Dead, 503)
+		h.start(command.JobStart{}, "e")
+		h.ReadIndexError = errors.New("no leader")
+		h.runFor(time.Minute)
+		require.Zero(t, h.attempts)
+	})
+}
+
+func TestProgressIsProposedAgainWithoutRepeatingABatch(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(20, delivery.Dead, 503)
+		h.start(command.JobStart{}, "e")
+		back := time.Now().Add(time.Minute)
+		h.AfterPropose = func([]byte) error {
+			if time.Now().Before(back) {
+				return context.DeadlineExceeded
+			}
+			return nil
+		}
+		h.finish(20, 0, 0, 0)
+		require.Equal(t, 20, h.attempts)
+	})
+}
+
+func TestAFormerOwnerStopsAtItsNextCommit(t *testing.T) {
+	inVirtualTime(t, spec.OrderTotal, 1, func(t *testing.T, h *harness) {
+		h.finished(200, delivery.Dead, 503)
+		h.start(command.JobStart{}, "e")
+		stop := h.own()
+		h.Own(h.Emitter("c", "e"), "n2")
+		time.Sleep(restartPause)
+		stop()
+		require.Zero(t, h.job().Delivered)
+		require.Less(t, h.attempts, 20)
+	})
+}
+
+func TestAStoppingOwnerCommitsWhatItHasSent(t *testing.T) {
+	inVirtualTime(t, spec.OrderTotal, 1, func(t *testing.T, h *harness) {
+		h.finished(50, delivery.Dead, 503)
+		h.start(command.JobStart{}, "e")
+		h.runFor(time.Second)
+		require.EqualValues(t, h.attempts, h.job().Delivered)
+		h.finish(50, 0, 0, 0)
+		require.Equal(t, 50, h.attempts)
+	})
+}
+
+func TestTheNextJobFollowsACancelledOneAtOnce(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(2, delivery.Dead, 503)
+		h.refuse(1, transient(429))
+		h.start(command.JobStart{Type: "t.1"}, "e")
+		h.own()
+		time.Sleep(time.Second)
+		h.control(command.JobCancelled)
+		h.start(command.JobStart{Type: "t.0"}, "e")
+		time.Sleep(time.Minute)
+		require.Equal(t, []uint64{2}, h.seqs())
+	})
+}
+
+func TestARequestThatWasNotMadeCostsAJobNoAttempt(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(1, delivery.Dead, 503)
+		h.answer = func(*emit.Batch) emit.Result {
+			return emit.Result{OK: h.attempts > 20, NotMade: h.attempts <= 20, Class: delivery.ClassPermanent}
+		}
+		h.start(command.JobStart{}, "e")
+		h.finish(1, 0, 0, 0)
+	})
+}
+
+func TestAJobOverTheLogGoesOnBehindAFailureOnlyIfTheChannelSkips(t *testing.T) {
+	for onFailure, delivered := range map[string]uint64{"park": 0, "skip": 3} {
+		inVirtualTime(t, spec.OrderTotal, 1, func(t *testing.T, h *harness) {
+			h.channel.OnKeyFailure = onFailure
+			h.Put(h.channel)
+			h.finished(4, delivery.Delivered, 200)
+			h.refuse(1, emit.Result{Class: delivery.ClassPermanent})
+			h.start(command.JobStart{FromLog: true}, "e")
+			h.finish(delivered, 4-delivered, 0, 0)
+		})
+	}
+}
+
+func TestPoisonInsideADeadBatchIsSentApartAndOnlyByForce(t *testing.T) {
+	for force, want := range map[bool][]uint64{false: {1, 3}, true: {1, 3, 2}} {
+		inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
+			e, index := h.Emitter("c", "e"), h.Send("c", "a", "b", "c").Index
+			batch := uuid.MustParse(h.Machine.BatchID(e.EmitterRef, event.Position{Index: index}, event.Position{Index: index, Ordinal: 2}))
+			for i, kind := range []delivery.Kind{delivery.Dead, delivery.Poison, delivery.Dead} {
+				at := []event.Position{{Index: index, Ordinal: uint32(i)}}
+				h.Report(e, command.Outcome{First: uint64(i + 1), Last: uint64(i + 1), Kind: kind, Positions: at, Batch: batch})
+			}
+			var cursors []uint64
+			h.AfterPropose = func([]byte) error { cursors = append(cursors, h.job().Next); return nil }
+			h.start(command.JobStart{Force: force, Interval: int64(time.Second)}, "e")
+			h.answer = func(b *emit.Batch) emit.Result {
+				return emit.Result{OK: b.First != 2 || h.attempts > 2, Class: delivery.ClassTransient}
+			}
+			h.finish(uint64(len(want)), 0, 0, 0)
+			require.Equal(t, want, h.seqs())
+			require.Equal(t, force, cursors[0] == 2, "the cursor stays at poison that the job has yet to send")
+		})
+	}
+}

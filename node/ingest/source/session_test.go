@@ -1,0 +1,267 @@
+package source
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/loop"
+	"penstock/internal/spec"
+	"penstock/plugin/pluginv1"
+)
+
+// script is a plugin that gives its answers once, and then waits.
+type script struct {
+	*rig
+	answers []*pluginv1.SourceBatch
+	opened  []*pluginv1.OpenSourceRequest
+	acked   []*pluginv1.AckRequest
+}
+
+func (r *rig) play(answers ...*pluginv1.SourceBatch) *script {
+	s := &script{rig: r, answers: answers}
+	r.service.deps.Supervise = func(fsm.SourceInfo) Supervisor { return s }
+	return s
+}
+
+func (s *script) Next(context.Context) (Plugin, error) { return s, s.step("start") }
+func (s *script) Kill(error)                           { _ = s.step("kill"); time.Sleep(time.Second) }
+
+func (s *script) Gauges() map[string]float64 {
+	return map[string]float64{"lag": 7, "unknown": math.NaN(), "endless": math.Inf(1)}
+}
+
+func (s *script) Open(_ context.Context, req *pluginv1.OpenSourceRequest) error {
+	s.opened = append(s.opened, req)
+	return nil
+}
+
+func (s *script) Read(context.Context, *pluginv1.ReadRequest) (answer *pluginv1.SourceBatch, _ error) {
+	if len(s.answers) > 0 {
+		answer, s.answers = s.answers[0], s.answers[1:]
+	}
+	return answer, s.step("read")
+}
+
+func (s *script) Ack(_ context.Context, req *pluginv1.AckRequest) error {
+	s.acked = append(s.acked, req)
+	return nil
+}
+
+func record(id string) *pluginv1.SourceBatch {
+	b := batchOf(&pluginv1.Event{Id: id, Source: "/s", Type: "t"})
+	b.Checkpoint = []byte(id)
+	return b
+}
+
+func TestThePlaceOfALargeRecordCommitsOnlyWithItsLastPart(t *testing.T) {
+	withRig(t, func(r *rig) {
+		large := record("a")
+		large.Records[0].Event.Data, large.Offsets = make([]byte, 2*recordBytes+1), []*pluginv1.Offset{{Partition: "p", Position: 5}}
+		s := r.play(large)
+		var moved []bool
+		r.at("answer", -1, func() error {
+			info, offsets, _ := r.Machine.ResumePoint(r.info().Index)
+			moved = append(moved, len(info.Checkpoint) > 0, len(offsets) > 0, len(s.acked) > 0)
+			return nil
+		})
+		r.run(time.Second)
+		require.Equal(r.t, []bool{false, false, false, false, false, false, true, true, false}, moved)
+		require.Len(r.t, s.acked, 1)
+	})
+}
+
+func TestANewProcessResumesAtTheLastCheckpointAndAllOffsets(t *testing.T) {
+	withRig(t, func(r *rig) {
+		first := record("a")
+		first.Offsets = []*pluginv1.Offset{{Partition: "q", Position: 5, Record: 2, Closed: true}}
+		onlyOffsets := &pluginv1.SourceBatch{Offsets: []*pluginv1.Offset{{Partition: "p", Position: 9}}, Receipt: []byte("receipt")}
+		s := r.play(first, onlyOffsets)
+		r.run(time.Second)
+		r.run(time.Second)
+		require.Len(r.t, s.acked, 2, "an empty answer gets no acknowledgement")
+		require.Equal(r.t, onlyOffsets.Receipt, s.acked[1].Receipt)
+		require.Equal(r.t, "a", string(s.opened[1].Checkpoint), "a batch without a checkpoint keeps the old one")
+		require.Equal(r.t, commandOffsets(append(onlyOffsets.Offsets, first.Offsets...)), commandOffsets(s.opened[1].Offsets))
+		require.Len(r.t, s.opened[1].Offsets, 2)
+	})
+}
+
+func TestOnlyAnEmptyAnswerMakesTheReaderPause(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.play(record("a"), record("b"), record("c"))
+		require.EqualValues(r.t, 3, r.run(idlePause / 2)[0].Accepted)
+		r.run(time.Second)
+		require.InDelta(r.t, time.Second/idlePause, r.calls["read"], 10)
+	})
+}
+
+func TestAPluginThatBreaksTheProtocolIsReplacedAndGetsNoAcknowledgement(t *testing.T) {
+	withRig(t, func(r *rig) {
+		s := r.play(batchOf(nil))
+		got := r.run(time.Second + time.Millisecond)[0]
+		require.Equal(r.t, Health{State: stateRunning, Failures: 1, Gauges: map[string]float64{"lag": 7}}, healthOf(got))
+		require.Empty(r.t, s.acked)
+		require.Equal(r.t, 1, r.calls["kill"], "a source that stops is not killed")
+	})
+}
+
+func TestAPluginThatCannotStartMakesItsSourceFail(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.play()
+		r.at("start", -1, func() error { time.Sleep(time.Second); return broken() })
+		require.Equal(r.t, Health{State: stateFailing, Error: "broken", Failures: 2}, healthOf(r.run(2500 * time.Millisecond)[0]))
+	})
+}
+
+func TestANodeThatCannotCatchUpOpensNoPlugin(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.ReadIndexError = broken()
+		require.Equal(r.t, Health{State: stateWaiting, Error: "catch up with the log: broken"}, healthOf(r.run(time.Second)[0]))
+		require.Zero(r.t, r.calls["open"])
+		require.InDelta(r.t, time.Second/retryPause, r.ReadIndexCalls.Load(), 2)
+	})
+}
+
+func TestARunnerOfAnOldSpecStartsNoFurtherProcess(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.at("open", 1, func() error { r.repoint(); return broken() })
+		require.Equal(r.t, "the source has changed or moved", r.run(time.Minute)[0].Error)
+		require.Equal(r.t, 1, r.calls["open"])
+	})
+}
+
+func TestRecordsOfADeletedChannelAreNotAcknowledged(t *testing.T) {
+	for _, step := range []string{"start", "read", "propose"} {
+		withRig(t, func(r *rig) {
+			s := r.play(record("a"))
+			r.at(step, 1, func() error { r.Commit(command.ChannelDelete{Name: "c"}); return nil })
+			r.run(time.Minute)
+			require.Empty(r.t, s.acked, step)
+			require.Equal(r.t, 1, r.calls["kill"], step)
+		})
+	}
+}
+
+func TestASourceWaitsWhileTheDedupWindowIsFull(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.Put(spec.Channel{
+			Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{r.info().Spec},
+			Dedup: spec.Dedup{Window: spec.Duration(time.Hour), MaxKeys: 1, OnFull: spec.OnFullRefuse},
+		})
+		s := r.play(record("a"), record("b"))
+		got := r.run(dedupPause + time.Second)[0]
+		require.Equal(r.t, []string{stateWaiting, "the channel's dedup window is full"}, []string{got.State, got.Error})
+		require.Len(r.t, s.acked, 1)
+		require.Equal(r.t, 1+2, r.calls["propose"])
+	})
+}
+
+func TestARemovedSourceIsForgottenOnlyAfterItsCleanup(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.put()
+		r.at("cleanup", -1, broken)
+		require.True(r.t, r.run(2 * minCleanup)[0].Removed)
+		require.Len(r.t, r.Machine.Sources(), 1, "the next owner tries again")
+		require.Zero(r.t, r.service.mu.abandoned)
+		r.at("propose", 3, broken)
+		require.Empty(r.t, r.run(time.Minute))
+	})
+}
+
+// peers lets a node ask the rig's service, as the owner n1.
+type peers struct {
+	*rig
+	serve func(context.Context, string, []byte) ([]byte, error)
+}
+
+func (p *peers) Handle(_ string, f func(context.Context, string, []byte) ([]byte, error)) {
+	p.serve = f
+}
+
+func (p *peers) Call(ctx context.Context, _, _ string, body []byte) ([]byte, error) {
+	if p.step("call") != nil {
+		loop.Sleep(ctx, time.Hour)
+		return nil, errors.New("no answer")
+	}
+	return p.serve(ctx, "n2", body)
+}
+
+func TestEveryNodeTellsTheStateOfASource(t *testing.T) {
+	withRig(t, func(r *rig) {
+		deps, p := r.service.deps, &peers{rig: r}
+		deps.NodeID, deps.Cluster = "n2", p
+		other := New(deps)
+		p.serve, deps.NodeID = nil, "n1"
+		r.service = New(deps)
+		state := func() string { return other.Status(r.t.Context(), "c", false)[0].State }
+		require.Empty(r.t, other.Status(r.t.Context(), "another", false))
+		require.Equal(r.t, stateStarting, state())
+		require.Zero(r.t, other.Status(r.t.Context(), "c", false)[0].LastCommit)
+
+		r.Commit(command.EmitterPause{EmitterRef: r.info().Ref, Paused: true})
+		running := make(chan string, 1)
+		time.AfterFunc(time.Second, func() { running <- state() })
+		require.Equal(r.t, r.run(time.Minute)[0].LastCommit, r.Now())
+		require.Equal(r.t, stateRunning, <-running, "until it has stopped")
+		require.Equal(r.t, statePaused, state())
+
+		r.Commit(command.EmitterPause{EmitterRef: r.info().Ref})
+		r.at("call", 1, broken)
+		require.Equal(r.t, stateUnknown, state())
+
+		r.Commit(command.Feature{Level: 5}, command.SourceGap{Source: r.info().Index, Epoch: r.info().Epoch, Revision: r.info().Revision})
+		require.Equal(r.t, stateFailing, state())
+		r.Commit(command.EmitterPause{EmitterRef: r.info().Ref, Paused: true})
+		require.Equal(r.t, statePaused, state())
+	})
+}
+
+func TestABatchAtEveryLimitIsTaken(t *testing.T) {
+	limits := event.Limits{Events: 2}.WithDefaults()
+	answer := batchOf(&pluginv1.Event{Id: "1", Data: make([]byte, recordBytes)}, &pluginv1.Event{Id: "2"})
+	answer.Checkpoint = make([]byte, command.MaxCheckpointBytes)
+	answer.Offsets = []*pluginv1.Offset{{Partition: string(make([]byte, event.MaxOffsetNameBytes))}}
+	b, err := newBatch(readRequest(limits), answer, limits)
+	require.NoError(t, err)
+	require.Empty(t, b.overflow)
+	require.Equal(t, "1", b.events[0].ID)
+}
+
+func TestARecordKeepsItsAttributesOrBecomesPoisonWithItsReason(t *testing.T) {
+	limits := event.Limits{}.WithDefaults()
+	convert := func(r *pluginv1.Record) (*batch, error) {
+		r.Event.Id, r.Event.Source, r.Event.Type = "1", "/s", "t"
+		return newBatch(readRequest(limits), &pluginv1.SourceBatch{Records: []*pluginv1.Record{r}}, limits)
+	}
+	const integer, boolean = pluginv1.ExtensionKind_EXTENSION_KIND_INTEGER, pluginv1.ExtensionKind_EXTENSION_KIND_BOOLEAN
+	for _, c := range []struct {
+		kind  pluginv1.ExtensionKind
+		value string
+		fits  bool
+	}{{integer, "-7", true}, {integer, "07", false}, {boolean, "true", true}, {boolean, "false", true}, {boolean, "1", false}} {
+		b, err := convert(&pluginv1.Record{Event: &pluginv1.Event{Extensions: []*pluginv1.Extension{{Name: "x", Value: c.value, Kind: c.kind}}}})
+		if require.Equal(t, c.fits, err == nil, c); c.fits {
+			require.Equal(t, []event.Extension{{Name: "x", Value: c.value, Kind: event.ExtensionKind(c.kind)}}, b.events[0].Extensions)
+		}
+	}
+
+	b, err := convert(&pluginv1.Record{Event: &pluginv1.Event{}, Poison: "no schema"})
+	require.NoError(t, err)
+	reason, _ := b.events[0].Extension(event.ExtensionInvalid)
+	require.Equal(t, "no schema", reason)
+
+	b, err = convert(&pluginv1.Record{Event: &pluginv1.Event{Data: bytes.Repeat([]byte("a"), recordBytes+1)}})
+	require.NoError(t, err)
+	reason, _ = b.events[0].Extension(event.ExtensionInvalid)
+	require.Equal(t, []string{"1#1", "1#2"}, []string{b.overflow[0].ID, b.events[0].ID})
+	require.Contains(t, reason, "part 2 of 2")
+}
