@@ -75,7 +75,9 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	check := func(ctx context.Context, s *session) error { return errors.Join(c.check(ctx, s), c.checkSubjects(ctx, s)) }
+	check := func(ctx context.Context, s *session) error {
+		return errors.Join(c.check(ctx, s), c.checkSubjects(ctx, s))
+	}
 	return c.try(ctx, check, "permission to read", "pulling would take messages")
 }
 
