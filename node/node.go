@@ -245,8 +245,8 @@ func (n *Node) openRunners() {
 	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 	n.runners = owner.New(owner.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
-		CaughtUp: func() bool { return n.cluster.Status().Ready },
-		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources, Filters: n.filters,
+		CaughtUp: func() bool { return n.cluster.Status().Ready }, ReadIndex: n.cluster.ReadIndex,
+		Lease: leaseOf(n.cluster), Dead: n.volume, Sources: n.sources, Filters: n.filters,
 		Rows:  owner.NewRowGate(n.machine, int64(n.cfg.DeadLetter.MaxOpen)),
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),

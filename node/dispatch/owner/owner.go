@@ -42,12 +42,14 @@ type Deps struct {
 	Sources Sources
 	// CaughtUp reports whether this node has caught up with the committed log since it started.
 	CaughtUp func() bool
-	Dead     DeadLetterVolume
-	Rows     *RowGate // nil: no bound
-	Sinks    emit.SinkDeps
-	Filters  *routing.Workers
-	Metrics  *emit.Metrics
-	Logger   *slog.Logger
+	// ReadIndex returns once this node has applied all that was committed before the call. It limits its own wait.
+	ReadIndex func(context.Context) (uint64, error)
+	Dead      DeadLetterVolume
+	Rows      *RowGate // nil: no bound
+	Sinks     emit.SinkDeps
+	Filters   *routing.Workers
+	Metrics   *emit.Metrics
+	Logger    *slog.Logger
 	// Grace, HandoverGrace and Flush become Grace, HandoverGrace and Drain of emit.Config.
 	Grace, HandoverGrace, Flush time.Duration
 	// Leave limits how long a stopping node tries to hand over its emitters. Default 2 s.
@@ -253,7 +255,7 @@ func (r *Runners) signalEnd() {
 // will cancel ctx once it has applied the new assignment.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
-	for ctx.Err() == nil {
+	for r.catchUp(ctx) {
 		err := r.run(ctx, info)
 		if ctx.Err() != nil {
 			if errors.Is(err, emit.ErrNotDrained) {
@@ -272,6 +274,19 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 		}
 	}
 	return false
+}
+
+// catchUp waits until this node's state has the outcomes of the emitter's previous run, and returns false if ctx ends
+// first. The leader confirms an outcome before a slow node has applied it. A run that began from the older state would
+// send those events again, even on an at-most-once channel.
+func (r *Runners) catchUp(ctx context.Context) bool {
+	for r.deps.ReadIndex != nil && ctx.Err() == nil {
+		if _, err := r.deps.ReadIndex(ctx); err == nil {
+			break
+		}
+		loop.Sleep(ctx, restartPause) // the node reports a missing leader, so each emitter need not
+	}
+	return ctx.Err() == nil
 }
 
 func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {

@@ -380,3 +380,35 @@ func TestR09OnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 		}
 	})
 }
+
+// The leader confirms a claim before a node with a slow disk has applied it.
+func TestARestartedEmitterWaitsForItsOwnOutcomes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := testbed.New(t)
+		b.Put(orders(cutting(1)))
+		owned(b)
+		deps, applied, runs := depsOf(b), make(chan struct{}), atomic.Int32{}
+		deps.ReadIndex = func(ctx context.Context) (uint64, error) {
+			select {
+			case <-applied:
+			case <-ctx.Done():
+			}
+			return 0, ctx.Err()
+		}
+		r := New(deps)
+		r.run = func(ctx context.Context, _ fsm.EmitterInfo) error {
+			runs.Add(1)
+			<-ctx.Done()
+			return nil
+		}
+		go r.Run(t.Context())
+		applied <- struct{}{}
+		synctest.Wait()
+		b.Put(orders(cutting(2)))
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 1, runs.Load())
+		close(applied)
+		time.Sleep(2 * restartPause)
+		require.EqualValues(t, 2, runs.Load())
+	})
+}
