@@ -63,7 +63,9 @@ func (o *order) arrive(r *Result, event string) {
 	}
 	stream, position := source+" "+trait.Key, o.positions[event]
 	switch {
-	case mayBePoison(o.f, o.e, event), mayGiveUp(o.f, o.e, event):
+	case mayBePoison(o.f, o.e, event):
+		return // an operator may replay it at any time, also before an earlier event that is stuck
+	case mayGiveUp(o.f, o.e, event):
 	case n < o.last[stream]:
 		r.fail("%s got %s of %s first after number %d", o.e.Name, id, source, o.last[stream])
 	case o.e.Total && position != "" && comparePositions(position, o.furthest) < 0:

@@ -23,7 +23,7 @@ type channel struct {
 	Batch           int     // the most events in one request
 	Inbound, Source bool    // how events arrive, instead of or besides plain requests
 	// One event in TroubleOneIn has one of Troubles, and one in thirty is invalid or garbled.
-	TroubleOneIn int
+	TroubleOneIn     int
 	Troubles         []history.Trouble
 	Invalid, Garbled bool
 }

@@ -31,8 +31,11 @@ var operatorActs = []kind{
 
 func anyEmitter(p plan) []string { return p.emitters(func(channel, emitter) bool { return true }) }
 
+// replayable prefers the emitters that are likely to have dead letters.
 func replayable(p plan) []string {
-	return p.emitters(func(c channel, e emitter) bool { return e.Kind != "file" && c.Semantics != "at-most-once" })
+	may := func(c channel, e emitter) bool { return e.Kind != "file" && c.Semantics != "at-most-once" }
+	likely := p.emitters(func(c channel, e emitter) bool { return may(c, e) && (c.Invalid || len(c.Troubles) > 0) })
+	return append(p.emitters(may), slices.Repeat(likely, 4)...)
 }
 
 // operator remembers what it has asked of the cluster.

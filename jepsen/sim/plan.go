@@ -107,6 +107,9 @@ func (p *plan) drawSteps(d dice, families [][]kind) {
 			chosen = append(chosen, some(d, pick(d, 2, 3, 5), family...)...)
 		}
 	}
+	if p.Bucket && d.oneIn(2) {
+		chosen = append(chosen, kindOf("bucket-away"), kindOf("bucket-flaky"))
+	}
 	if p.Timed && d.oneIn(2) {
 		chosen = append(chosen, clockFault)
 	}
