@@ -198,6 +198,11 @@ func (r *runner) onFailed(bs *batchState, res Result) {
 		r.resolve(bs, delivery.Lost, out)
 		return
 	}
+	if r.cfg.Resolved != nil && r.cfg.Resolved(bs.first, bs.last) { // by a discard, or by a late outcome of the previous Run
+		bs.answer(ReplayResolved, "")
+		r.finish(bs)
+		return
+	}
 	if res.Class == delivery.ClassPoison {
 		r.letters.add(bs, delivery.Poison, res.Class, causePoison, out)
 		return

@@ -238,3 +238,17 @@ func TestEachReasonOfPoisonGetsItsOwnOutcomeAndNothingIsSent(t *testing.T) {
 		require.Equal(t, []any{uint64(1), uint64(1), "a", uint64(2), uint64(3), "b", uint64(4), uint64(4), delivery.ReasonNeverSent}, got)
 	})
 }
+
+// An outcome of the previous Run can commit after this one has read the batch. A sink plugin then gets it no more.
+func TestABatchThatWasResolvedMeanwhileIsNotRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg, began := newHarness(t), config(), time.Now()
+		cfg.Resolved = func(_, _ uint64) bool { return time.Since(began) > 0 }
+		w.add(1)
+		w.deliver = result(transient())
+		stop := w.start(cfg)
+		time.Sleep(time.Minute)
+		noError(t, stop)
+		require.Len(t, w.sends, 2)
+	})
+}
