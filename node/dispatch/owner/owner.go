@@ -255,7 +255,7 @@ func (r *Runners) signalEnd() {
 // will cancel ctx once it has applied the new assignment.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
-	for r.catchUp(ctx) {
+	for r.catchUp(ctx, logger) {
 		err := r.run(ctx, info)
 		if ctx.Err() != nil {
 			if errors.Is(err, emit.ErrNotDrained) {
@@ -279,12 +279,14 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 // catchUp waits until this node's state has the outcomes of the emitter's previous run, and returns false if ctx ends
 // first. The leader confirms an outcome before a slow node has applied it. A run that began from the older state would
 // send those events again, even on an at-most-once channel.
-func (r *Runners) catchUp(ctx context.Context) bool {
+func (r *Runners) catchUp(ctx context.Context, logger *slog.Logger) bool {
+	failures := loop.Failures{Log: logger, Action: "catch up with the log before the emitter starts"}
 	for r.deps.ReadIndex != nil && ctx.Err() == nil {
-		if _, err := r.deps.ReadIndex(ctx); err == nil {
+		_, err := r.deps.ReadIndex(ctx)
+		if failures.Note(ctx, err); err == nil {
 			break
 		}
-		loop.Sleep(ctx, restartPause) // the node reports a missing leader, so each emitter need not
+		loop.Sleep(ctx, restartPause)
 	}
 	return ctx.Err() == nil
 }
