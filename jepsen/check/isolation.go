@@ -33,7 +33,11 @@ func faultSpans(in Input, emitter string) (all []span) {
 		if target, ofEmitter := in.emitter(strings.Join(f.Targets, " ")); !ofEmitter {
 			all = append(all, span{f.T, end + recovery})
 		} else if target.Name == emitter { // a backoff that began during the fault can be longer than the fault
-			all = append(all, span{f.T, end + recovery + min(2*(end-f.T), 2*int64(own.BackoffMax))})
+			backoff := 2 * int64(own.BackoffMax)
+			if parks := own.Ordered && !own.GivesUp; !parks { // a parked event waits for the longest backoff at once
+				backoff = min(backoff, 2*(end-f.T))
+			}
+			all = append(all, span{f.T, end + recovery + backoff})
 		}
 	}
 	slices.SortFunc(all, func(a, b span) int { return cmp.Compare(a.from, b.from) })
@@ -158,7 +162,7 @@ func outlives(in Input, a destination.Attempt, f history.Fault) bool {
 
 // checkBounds verifies the limits that a destination can count: the events in an attempt, and the attempts of one
 // process at a time.
-func checkBounds(in Input, _ *facts) *Result {
+func checkBounds(in Input, f *facts) *Result {
 	r := newResult("bounds")
 	running := map[string][]int64{} // by emitter and node: when each running attempt ends
 	for _, a := range in.Attempts {
@@ -174,7 +178,8 @@ func checkBounds(in Input, _ *facts) *Result {
 		}
 		sender := a.Emitter + " " + a.From
 		running[sender] = append(slices.DeleteFunc(running[sender], func(end int64) bool { return end <= a.At+int64(time.Millisecond) }), a.Until)
-		if n := len(running[sender]); n > e.Concurrency {
+		probes := min(f.tries[e.Name].refused, 2) // each of the two breakers may send one beside the others
+		if n := len(running[sender]); n > e.Concurrency+probes {
 			r.fail("%s had %d attempts running at %v, and its concurrency is %d", sender, n, round(in.since(a.At)), e.Concurrency)
 		}
 	}
