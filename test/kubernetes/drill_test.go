@@ -29,11 +29,13 @@ func runDrill(t *testing.T, p drill.Platform) drill.Report {
 func TestDrillPassesOnTheRenderedChart(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
+	var report drill.Report
+	t.Cleanup(func() { t.Logf("%+v", report.Steps) }) // after the nodes' logs, where a reader of the last lines finds it
 	p := newProcesses(t)
 	if !p.tmpfs {
 		t.Skip("filling a volume needs the right to mount a small one")
 	}
-	report := runDrill(t, p)
+	report = runDrill(t, p)
 	require.Equal(t, drill.Pass, report.Verdict)
 	require.NotZero(t, report.Ledger.Emitters[0].Delivered)
 	require.NotZero(t, report.Ledger.Emitters[0].Poison)
