@@ -17,7 +17,7 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 		DataDir: dir, DataDirIsCache: n.cfg.WAL.Storage == config.StorageS3, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		FileDirs: n.cfg.Emitters.FileDirs, FS: n.opts.Host.FS, Network: n.opts.Network,
 		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
-		Plugins: owner.PluginSinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
+		Plugins: owner.PluginSinks{Host: n.plugins, Machine: n.machine, Lease: leaseOf(n.cluster), Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}
 }
 

@@ -26,6 +26,8 @@ type Config struct {
 	Channel func() spec.Channel
 	// SettledBelow returns the lowest sequence number that is pending, dead or poison.
 	SettledBelow func() uint64
+	// Leased reports whether this node may send.
+	Leased func() bool
 }
 
 // Sink implements sink.Sink.
@@ -78,8 +80,11 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
 		return failed(err)
 	}
-	if b.Joined && !s.joins.Load() {
-		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: "the restarted plugin takes only one batch in an attempt"}
+	switch { // the attempt may have waited long for its plugin
+	case !s.cfg.Leased():
+		return notMade("this node does not hold the lease")
+	case b.Joined && !s.joins.Load():
+		return notMade("the restarted plugin takes only one batch in an attempt")
 	}
 	settled := s.cfg.SettledBelow()
 	leaveOutSettled(b, settled, failures)
@@ -104,6 +109,10 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		}
 	}
 	return summarize(b, failures)
+}
+
+func notMade(reason string) sink.Result {
+	return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: reason}
 }
 
 // leaveOutSettled keeps the promise of settled_below, by which a sink deletes its marks. An emitter notices a discard

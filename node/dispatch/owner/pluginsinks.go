@@ -17,6 +17,7 @@ import (
 type PluginSinks struct {
 	Host    *pluginhost.Host
 	Machine *fsm.Machine
+	Lease   emit.Lease
 	// Scan is the node's dead_letter.scan.
 	Scan time.Duration
 }
@@ -34,7 +35,7 @@ func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error)
 		name += ".from." + info.Emitter
 	}
 	return pluginsink.New(s.Host, pluginsink.Config{
-		Emitter: e, Scan: s.Scan,
+		Emitter: e, Scan: s.Scan, Leased: s.Lease.Valid,
 		Instance: &plugin.Instance{
 			Role: plugin.RoleSink, ClusterId: hex.EncodeToString(history[:]), Channel: info.Channel, Name: name,
 			Generation: sender.EmitterIndex, Epoch: sender.Epoch,
