@@ -7,6 +7,7 @@
 package owner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -43,6 +44,7 @@ type Deps struct {
 	// CaughtUp reports whether this node has caught up with the committed log since it started.
 	CaughtUp func() bool
 	// ReadIndex returns once this node has applied all that was committed before the call. It limits its own wait.
+	// If only that wait fails, it returns the index with the error.
 	ReadIndex func(context.Context) (uint64, error)
 	Dead      DeadLetterVolume
 	Rows      *RowGate // nil: no bound
@@ -227,18 +229,18 @@ func (r *Runners) wanted(all []fsm.Ownership) map[ownership]fsm.Ownership {
 func (r *Runners) start(ctx context.Context, info fsm.Ownership, t task, before *runner) *runner {
 	ctx, cancel := context.WithCancelCause(ctx)
 	run := &runner{info: info, task: t, cancel: cancel, done: make(chan struct{})}
-	r.deps.Logger.Info("starting "+info.Kind+" on this node", "channel", info.Channel, info.Kind, info.Name, "epoch", info.Epoch)
+	attrs := []any{"channel", info.Channel, info.Kind, info.Name, "epoch", info.Epoch}
+	r.deps.Logger.Info("starting "+info.Kind+" on this node", attrs...)
 	go func() {
 		defer r.signalEnd()
 		defer close(run.done)
 		if before != nil {
 			<-before.done
-			if ctx.Err() != nil { // cancelled before it ran: inherit the previous runner's result
-				run.uncommitted = before.uncommitted && before.info.Epoch == info.Epoch
-				return
-			}
+			run.uncommitted = before.uncommitted && before.info.Epoch == info.Epoch // in case the task never runs
 		}
-		run.uncommitted = t.run(ctx)
+		if r.catchUp(ctx, r.deps.Logger.With(attrs...)) {
+			run.uncommitted = t.run(ctx)
+		}
 	}()
 	return run
 }
@@ -255,7 +257,7 @@ func (r *Runners) signalEnd() {
 // will cancel ctx once it has applied the new assignment.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
-	for r.catchUp(ctx, logger) {
+	for {
 		err := r.run(ctx, info)
 		if ctx.Err() != nil {
 			if errors.Is(err, emit.ErrNotDrained) {
@@ -268,21 +270,23 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 			<-ctx.Done()
 			return false
 		}
-		select {
-		case <-time.After(restartPause):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, restartPause) || !r.catchUp(ctx, logger) {
+			return false
 		}
 	}
-	return false
 }
 
-// catchUp waits until this node's state has the outcomes of the emitter's previous run, and returns false if ctx ends
+// catchUp waits until this node's state has the outcomes of a task's previous run, and returns false if ctx ends
 // first. The leader confirms an outcome before a slow node has applied it. A run that began from the older state would
 // send those events again, even on an at-most-once channel.
 func (r *Runners) catchUp(ctx context.Context, logger *slog.Logger) bool {
-	failures := loop.Failures{Log: logger, Action: "catch up with the log before the emitter starts"}
-	for r.deps.ReadIndex != nil && ctx.Err() == nil {
-		_, err := r.deps.ReadIndex(ctx)
+	failures := loop.Failures{Log: logger, Action: "catch up with the log before the start"}
+	for needed := uint64(0); r.deps.ReadIndex != nil && ctx.Err() == nil; {
+		index, err := r.deps.ReadIndex(ctx)
+		needed = cmp.Or(needed, index) // a node that always lags would never reach the latest one
+		if applied, _ := r.deps.Machine.Applied(); needed != 0 && applied >= needed {
+			err = nil
+		}
 		if failures.Note(ctx, err); err == nil {
 			break
 		}

@@ -412,3 +412,44 @@ func TestARestartedEmitterWaitsForItsOwnOutcomes(t *testing.T) {
 		require.EqualValues(t, 2, runs.Load())
 	})
 }
+
+func TestAnEmitterStartsOnANodeThatAlwaysLags(t *testing.T) {
+	bubble(t, func(t *testing.T, b *testbed.Bed) {
+		owned(b)
+		deps, r := depsOf(b), &runs{}
+		deps.ReadIndex = func(context.Context) (uint64, error) {
+			applied, _ := b.Machine.Applied()
+			return applied + 1, context.DeadlineExceeded
+		}
+		runners := New(deps)
+		runners.run = r.run
+		go runners.Run(t.Context())
+		time.Sleep(time.Minute)
+		require.Empty(t, r.text())
+		b.Send("orders", "a")
+		time.Sleep(2 * restartPause)
+		require.Equal(t, "+out/1", r.text())
+	})
+}
+
+func TestUncommittedOutcomesFailTheDrainWhileTheNextRunCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := testbed.New(t)
+		b.Put(orders(cutting(1)))
+		owned(b)
+		deps, cutOff := depsOf(b), atomic.Bool{}
+		deps.ReadIndex = func(context.Context) (uint64, error) {
+			if cutOff.Load() {
+				return 0, errors.New("no leader")
+			}
+			return 1, nil
+		}
+		runners := New(deps)
+		runners.run = (&runs{end: emit.ErrNotDrained}).run
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		time.AfterFunc(time.Second, func() { cutOff.Store(true); b.Put(orders(cutting(2))) })
+		runners.Run(ctx)
+		require.ErrorIs(t, runners.Flushed(), emit.ErrNotDrained)
+	})
+}
