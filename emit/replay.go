@@ -173,7 +173,7 @@ func (p *Replay) admit(ctx context.Context, b *Batch, s Supplier) (none target.P
 	if err := s.Ready(); err != nil || len(b.Deliveries) == 0 {
 		return none, err
 	}
-	if !p.rule.urgent {
+	if !p.rule.passesHolds {
 		if held := p.deps.Control.Held(ctx, b.Deliveries); held > 0 {
 			return none, keyHeld(held)
 		}

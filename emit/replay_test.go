@@ -27,6 +27,7 @@ type graveyard struct {
 	stale      int
 	claimErr   error
 	readErr    error
+	unreadable uint64 // Load fails for this sequence number
 	proposeErr error
 	volume     []ReplayResult
 }
@@ -102,6 +103,9 @@ func (g *graveyard) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter
 
 func (g *graveyard) Load(_ context.Context, letters []OpenLetter) (out []Delivery, err error) {
 	for _, l := range letters {
+		if l.Seq == g.unreadable {
+			return nil, errors.New("bad checksum")
+		}
 		out = append(out, Delivery{Seq: l.Seq, OrderKey: 1 + l.Seq%4, Position: event.Position{Index: l.Seq}, Event: event.Event{ID: "e" + l.ID}})
 	}
 	return out, nil

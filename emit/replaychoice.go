@@ -15,14 +15,12 @@ type Choice struct {
 }
 
 // choose divides the letters of one batch into a group to send and a group to close. It answers the refused ones.
-func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups []replayGroup) {
-	if g.letters = letters; g.to.Choose == nil || g.claim.IgnoreFilter {
-		return []replayGroup{g}
-	}
-	choices, err := g.to.Choose(ctx, g.letters)
-	if err != nil {
-		g.all(ReplayNotDelivered, "not sent: "+oneLine(err.Error()))
-		return nil
+func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups []replayGroup, err error) {
+	choices := make([]Choice, len(letters))
+	if g.letters = letters; g.to.Choose != nil && !g.claim.IgnoreFilter {
+		if choices, err = g.to.Choose(ctx, letters); err != nil {
+			return nil, err
+		}
 	}
 	send, filtered := g, g
 	send.letters, filtered.letters, filtered.filtered = nil, nil, true
@@ -40,11 +38,15 @@ func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups [
 		renamePart(send.letters)
 	}
 	for _, part := range []replayGroup{send, filtered} {
-		if len(part.letters) > 0 {
-			groups = append(groups, part)
+		if len(part.letters) == 0 {
+			continue
 		}
+		if err := part.outline(ctx); err != nil {
+			return nil, err
+		}
+		groups = append(groups, part)
 	}
-	return groups
+	return groups, nil
 }
 
 // renamePart gives a part of a batch an id of its own. Under the batch's id, a destination would take a later replay

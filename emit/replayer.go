@@ -11,6 +11,48 @@ import (
 	"penstock/emit/target"
 )
 
+// ReplayConfig configures the replay of an emitter's dead letters.
+type ReplayConfig struct {
+	Config // the emitter's; Grace also applies to running replays
+
+	// Scan is the interval of scheduled replays. Default 1 minute.
+	Scan time.Duration
+}
+
+// ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Target and Letters are required.
+type ReplayDeps struct {
+	Deps
+	Letters LetterStore
+	Gates
+}
+
+// Gates decide whether a replay may send to an emitter.
+type Gates struct {
+	// Paused, if set, is called before each attempt. It names the paused emitter that blocks it, or is "".
+	Paused func() string
+	// Choose, if set, returns a Choice for each letter of a manual replay. Scheduled replays need none, because they
+	// send only what the emitter has selected before.
+	Choose func(ctx context.Context, letters []OpenLetter) ([]Choice, error)
+}
+
+// Receiver is another emitter, whose destination gets a replay instead of the dead letters' own.
+type Receiver struct {
+	// Name is recorded in the outcomes.
+	Name string
+	// Copy leaves the dead letters as they are, whatever the result.
+	Copy   bool
+	Target *target.Target
+	Gates
+}
+
+func (c ReplayConfig) withDefaults() ReplayConfig {
+	c.Config = c.Config.withDefaults()
+	if c.Scan <= 0 {
+		c.Scan = time.Minute
+	}
+	return c
+}
+
 // Replayer supplies the dead letters of one emitter to replays by id and by schedule, on the emitter's owner. It is safe
 // for concurrent use.
 //

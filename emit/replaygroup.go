@@ -3,6 +3,7 @@ package emit
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"penstock/internal/chaos"
@@ -56,24 +57,28 @@ func PausedDetail(emitter string) string {
 }
 
 // outline makes the batch of the letters, under their original batch id. It keeps only the order keys of the events,
-// because the group may wait for long. An unreadable event has no key, and Reserve reports the error.
-func (g *replayGroup) outline(ctx context.Context) {
+// because the group may wait for long. It fails if the channel needs those keys, and they cannot be read.
+func (g *replayGroup) outline(ctx context.Context) error {
 	first, deliveries := g.letters[0], make([]Delivery, len(g.letters))
 	for i, l := range g.letters {
 		deliveries[i].Seq = l.Seq
 	}
 	g.batch = Batch{ID: first.BatchID, First: first.Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries, Part: first.Shared, Replay: true}
 	if g.cfg.Order == spec.OrderTotal {
-		return
+		return nil
 	}
-	loaded, _ := g.deps.Letters.Load(ctx, g.letters)
+	loaded, err := g.deps.Letters.Load(ctx, g.letters)
+	if err != nil && g.cfg.Order == spec.OrderKey {
+		return fmt.Errorf("its event cannot be read: %w", err)
+	}
 	for i := range loaded {
 		deliveries[i].OrderKey = loaded[i].OrderKey
 	}
+	return nil
 }
 
 // send claims the letters, sends them, commits the outcome and updates the volume, in that order. It ends the turn, and
-// returns the obstacle if there was one. Each letter gets a status, unless the throttle has refused the attempt.
+// returns the obstacle if there was one. Each letter gets a status, unless the attempt is only too early.
 func (g *replayGroup) send(ctx context.Context, turn *Turn) error {
 	defer func() { turn.End(g.undelivered) }()
 	err := errStopping
@@ -81,8 +86,9 @@ func (g *replayGroup) send(ctx context.Context, turn *Turn) error {
 		defer g.running.Done()
 		err = turn.Send(ctx, g)
 	}
+	_, held := errors.AsType[keyHeld](err)
 	switch _, later := errors.AsType[throttled](err); {
-	case err == nil, later, errors.Is(err, errAnswered):
+	case err == nil, later, held, errors.Is(err, errAnswered):
 	case errors.Is(err, errCutOff):
 		g.deps.Letters.Over(g.claim, g.seqs())
 		g.all(ReplayUnknown, "interrupted; look up the id for the result")

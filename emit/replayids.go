@@ -17,180 +17,6 @@ import (
 // MaxReplayIDs is the maximum number of ids in one manual replay.
 const MaxReplayIDs = 50
 
-// ReplayState is the result for one id of a manual replay.
-type ReplayState string
-
-// The replay states. Each requested id gets exactly one.
-const (
-	ReplayDelivered ReplayState = "delivered"
-	// ReplayNotDelivered: the attempt failed or was definitely not made. The dead letter remains.
-	ReplayNotDelivered ReplayState = "failed"
-	ReplayNotFound     ReplayState = "not_found"
-	ReplayResolved     ReplayState = "resolved"
-	ReplayInProgress   ReplayState = "in_progress"
-	ReplayForbidden    ReplayState = "forbidden"
-	// ReplayUnknown: there was no result in time. Look up the id before repeating the replay (K21).
-	ReplayUnknown ReplayState = "unknown"
-	// ReplayWould: a dry run found that a replay would attempt this id.
-	ReplayWould ReplayState = "would_replay"
-	// ReplayFiltered: the emitter does not select its poison, so it was closed without an attempt.
-	ReplayFiltered ReplayState = "filtered"
-	// ReplayWouldFilter is ReplayFiltered in a dry run.
-	ReplayWouldFilter ReplayState = "would_filter"
-)
-
-// ReplayStatus is the response for one id. It contains no payload.
-type ReplayStatus struct {
-	ID     string
-	State  ReplayState
-	Detail string
-}
-
-// OpenLetter identifies a committed dead letter that can be replayed. LetterStore.Load reads its event.
-type OpenLetter struct {
-	ID           string
-	Seq          uint64
-	Poison       bool
-	Redeliveries uint32
-	// BatchID is the id used for the replay, normally that of the original batch. An event accepted
-	// as poison was never sent with its batch, so it has its own id.
-	BatchID string
-	// Shared means that the batch has several events. They are replayed together, in the original form.
-	Shared bool
-	// Claimed means that a replay of the letter is running.
-	Claimed bool
-	// Stamp is the cluster's time at which it became a dead letter.
-	Stamp int64
-}
-
-// LetterStore gives a Replayer access to one emitter's dead letters in the replicated state and the log.
-type LetterStore interface {
-	// Replayable returns up to limit letters with Seq > after that qualify for a scheduled replay: not
-	// poison, and below max_retries. It includes claimed letters, because they hold their lanes.
-	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
-	// Stamp returns the cluster's time of the last applied entry.
-	Stamp() int64
-	// Find looks up an id. The state is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound.
-	Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error)
-	// Siblings returns the open letters that were sent together with the Shared letter l and have its state
-	// (dead or poison). The result includes l and is in ascending order.
-	Siblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error)
-	// Load reads the deliveries of letters, in their order.
-	Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error)
-	// Claim commits a reservation of the letters. It returns LetterOpen for each one reserved, and otherwise
-	// the reason. Repeating a claim is safe. After any error but ErrStaleEpoch, the claim may or may not have
-	// been committed.
-	Claim(ctx context.Context, claim Claim, seqs []uint64) ([]delivery.LetterState, error)
-	// Release gives up the claim on letters that were not attempted.
-	Release(ctx context.Context, claim Claim, seqs []uint64) error
-	// Over notes that a replay ended with an unknown result, so that ReleaseStale may release its claim.
-	Over(claim Claim, seqs []uint64)
-	// ReleaseStale releases this epoch's claims that have no running replay, such as those from before a
-	// restart. It is called concurrently with replays.
-	ReleaseStale(ctx context.Context) error
-	// Resolved updates the volume after the outcome is committed. It may fail: the volume is only a copy.
-	Resolved(ctx context.Context, results []ReplayResult)
-}
-
-// Claim identifies a replay.
-type Claim struct {
-	ID           [16]byte // the audit intent's id, for a manual replay
-	Scheduled    bool
-	Force        bool // also replay poison
-	IgnoreFilter bool // send also what the receiving emitter does not select
-}
-
-// ReplayResult is the result of replaying one letter.
-type ReplayResult struct {
-	Letter  OpenLetter
-	Closed  bool             // delivered or filtered
-	Attempt delivery.Attempt // set if the replay failed
-}
-
-// ReplayConfig configures the replay of an emitter's dead letters.
-type ReplayConfig struct {
-	Config // the emitter's; Grace also applies to running replays
-
-	// Scan is the interval of scheduled replays. Default 1 minute.
-	Scan time.Duration
-}
-
-// ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Target and Letters are required.
-type ReplayDeps struct {
-	Deps
-	Letters LetterStore
-	Gates
-}
-
-// Gates decide whether a replay may send to an emitter.
-type Gates struct {
-	// Paused, if set, is called before each attempt. It names the paused emitter that blocks it, or is "".
-	Paused func() string
-	// Choose, if set, returns a Choice for each letter of a manual replay. Scheduled replays need none, because they
-	// send only what the emitter has selected before.
-	Choose func(ctx context.Context, letters []OpenLetter) ([]Choice, error)
-}
-
-// Receiver is another emitter, whose destination gets a replay instead of the dead letters' own.
-type Receiver struct {
-	// Name is recorded in the outcomes.
-	Name string
-	// Copy leaves the dead letters as they are, whatever the result.
-	Copy   bool
-	Target *target.Target
-	Gates
-}
-
-func (c ReplayConfig) withDefaults() ReplayConfig {
-	c.Config = c.Config.withDefaults()
-	if c.Scan <= 0 {
-		c.Scan = time.Minute
-	}
-	return c
-}
-
-// replies collects the statuses for one request. The first status for an id wins, and put never blocks.
-type replies struct {
-	mu      sync.Mutex
-	of      map[string]ReplayStatus
-	waiting int
-	all     chan struct{} // closed when each id has its answer
-}
-
-func newReplies(ids []string) *replies {
-	a := &replies{of: map[string]ReplayStatus{}, all: make(chan struct{})}
-	for _, id := range ids {
-		a.of[id] = ReplayStatus{}
-	}
-	a.waiting = len(a.of)
-	return a
-}
-
-// put records a status. It ignores siblings that were not requested.
-func (a *replies) put(s ReplayStatus) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if have, asked := a.of[s.ID]; !asked || have.ID != "" {
-		return
-	}
-	a.of[s.ID] = s
-	if a.waiting--; a.waiting == 0 {
-		close(a.all)
-	}
-}
-
-func (a *replies) inOrder(ids []string) []ReplayStatus {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	out := make([]ReplayStatus, len(ids))
-	for i, id := range ids {
-		if out[i] = a.of[id]; out[i].ID == "" {
-			out[i] = ReplayStatus{ID: id, State: ReplayUnknown, Detail: "timed out; look up the id for the result"}
-		}
-	}
-	return out
-}
-
 // Replay makes one attempt per distinct id and returns a status for each element of ids, in order. If ctx
 // ends first, running attempts continue in the background and are reported as unknown. The caller must have
 // committed the audit intent named by the claim.
@@ -243,50 +69,60 @@ func (r *Replayer) replayIDs(ctx, open context.Context, request replayGroup, ids
 
 // findGroups returns the groups to replay, in log order. It answers the ids that cannot be replayed.
 func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []string) (groups []replayGroup) {
-	taken := map[string]bool{} // ids already handled, possibly as siblings
+	taken, unread := map[string]bool{}, "" // taken ids are handled already, possibly as siblings
 	for _, id := range ids {
 		if taken[id] {
 			continue
 		}
-		taken[id] = true
-		letters, refusal := r.lettersOf(ctx, id, request.claim)
-		if letters == nil {
-			refusal.ID = id
-			request.report(refusal)
-			continue
+		letters, err := r.lettersOf(ctx, request, id)
+		var found []replayGroup
+		if len(letters) > 0 {
+			found, err = request.choose(ctx, letters)
 		}
-		for _, l := range letters {
-			taken[l.ID] = true
+		for _, l := range append(letters, OpenLetter{ID: id}) {
+			if taken[l.ID] = true; err != nil {
+				request.report(ReplayStatus{ID: l.ID, State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())})
+				unread = id
+			}
 		}
-		for _, g := range request.choose(ctx, letters) {
-			g.outline(ctx)
-			groups = append(groups, g)
+		groups = append(groups, found...)
+	}
+	if unread != "" && r.cfg.Order != spec.OrderNone {
+		for _, g := range groups {
+			g.all(ReplayNotDelivered, "not sent: it might overtake dead letter "+unread+", which cannot be read")
 		}
+		return nil
 	}
 	slices.SortFunc(groups, func(a, b replayGroup) int { return cmp.Compare(a.letters[0].Seq, b.letters[0].Seq) })
 	return groups
 }
 
-// lettersOf returns the letters to replay for an id, or why there are none. The state machine checks the same for a
-// claim, but a dry run makes no claim.
-func (r *Replayer) lettersOf(ctx context.Context, id string, claim Claim) (letters []OpenLetter, refusal ReplayStatus) {
+// lettersOf returns the letters to replay for an id. It answers an id that may not be replayed. The state machine checks
+// the same for a claim, but a dry run makes no claim.
+func (r *Replayer) lettersOf(ctx context.Context, request replayGroup, id string) ([]OpenLetter, error) {
 	l, state, err := r.deps.Letters.Find(ctx, id)
+	refusal := ReplayStatus{ID: id, State: ReplayForbidden}
 	switch {
 	case err != nil:
+		return nil, err
 	case state != delivery.LetterOpen:
-		return nil, ReplayStatus{State: stateOf(state)}
+		refusal.State = stateOf(state)
 	case r.cfg.Semantics == spec.AtMostOnce:
-		return nil, ReplayStatus{State: ReplayForbidden, Detail: "an at-most-once channel does not allow replays"}
-	case l.Poison && !claim.Force:
-		return nil, ReplayStatus{State: ReplayForbidden, Detail: "poison is replayed only with force"}
+		refusal.Detail = "an at-most-once channel does not allow replays"
+	case l.Poison && !request.claim.Force:
+		refusal.Detail = "poison is replayed only with force"
 	default:
-		letters, err = r.together(ctx, l)
+		all, err := r.together(ctx, l)
+		if !errors.Is(err, errResolved) {
+			return all, err
+		}
+		refusal.State = ReplayResolved
 	}
-	if err != nil {
-		return nil, ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())}
-	}
-	return letters, refusal
+	request.report(refusal)
+	return nil, nil
 }
+
+var errResolved = errors.New("the dead letter is already resolved")
 
 // together returns the letters to replay with l. A destination that deduplicates by batch id would
 // mistake a part for the whole. One that uses webhook-id would treat single events as new.
@@ -299,43 +135,7 @@ func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, er
 		return nil, fmt.Errorf("its batch cannot be read: %w", err)
 	}
 	if !slices.ContainsFunc(all, func(x OpenLetter) bool { return x.ID == l.ID }) {
-		return nil, errors.New("the dead letter is already resolved")
+		return nil, errResolved
 	}
 	return all, nil
-}
-
-func stateOf(s delivery.LetterState) ReplayState {
-	switch s {
-	case delivery.LetterResolved:
-		return ReplayResolved
-	case delivery.LetterInProgress:
-		return ReplayInProgress
-	case delivery.LetterForbidden, delivery.LetterExhausted:
-		return ReplayForbidden
-	}
-	return ReplayNotFound
-}
-
-// ReplayCounts is the number of ids in each state.
-type ReplayCounts map[ReplayState]int
-
-// CountReplay counts the statuses. It fails unless each id has one, in order, with a known state (K20).
-func CountReplay(ids []string, all []ReplayStatus) (ReplayCounts, error) {
-	if len(ids) != len(all) {
-		return nil, fmt.Errorf("%d ids, %d statuses", len(ids), len(all))
-	}
-	counts := ReplayCounts{}
-	for i, s := range all {
-		switch s.State {
-		case ReplayDelivered, ReplayNotDelivered, ReplayNotFound, ReplayResolved, ReplayInProgress, ReplayForbidden, ReplayUnknown, ReplayWould,
-			ReplayFiltered, ReplayWouldFilter:
-		default:
-			return nil, fmt.Errorf("unknown state %q for %s", s.State, s.ID)
-		}
-		if s.ID != ids[i] {
-			return nil, errors.New("a status does not match its id")
-		}
-		counts[s.State]++
-	}
-	return counts, nil
 }

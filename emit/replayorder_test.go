@@ -178,3 +178,37 @@ func TestAReplayToAnotherEmitterDoesNotWaitForTheOwnDestination(t *testing.T) {
 		require.Equal(t, 2, g.open(), "a copy closes nothing")
 	})
 }
+
+func TestNoReplayOvertakesALetterThatCannotBeRead(t *testing.T) {
+	for order, sent := range map[spec.Order]int{spec.OrderNone: 1, spec.OrderKey: 0, spec.OrderTotal: 0} {
+		for _, byID := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				w, g := newHarness(t), newGraveyard(5) // letters 1 and 5 have one key
+				g.unreadable = 1
+				g.change(func(l *grave) { l.state = delivery.LetterResolved }, 2, 3, 4)
+				if r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = order }); byID {
+					_, err := r.Replay(t.Context(), operator, []string{"id5", "id1"}, false)
+					require.NoError(t, err)
+				} else {
+					r.scan(t.Context(), 0)
+				}
+				require.Len(t, w.order(), sent, "order %s, by id %t", order, byID)
+			})
+		}
+	}
+}
+
+func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAHeldKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(2)
+		w.control = NewControl()
+		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
+		go r.scan(t.Context(), 0)
+		question := <-w.control.calls // the scan has its turn
+		time.AfterFunc(time.Second, func() { question(&runner{cfg: r.cfg.Config, holds: keyHolds{1: time.Now().Add(time.Hour)}}) })
+		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []ReplayState{ReplayDelivered}, states(all))
+		require.Equal(t, 1, g.open())
+	})
+}

@@ -14,10 +14,10 @@ type replayRule struct {
 	parallel int
 	// rate is the most batches per second, or 0.
 	rate float64
-	// attempts is the number of counted failures after which a batch is given up.
+	// attempts is the number of counted failures after which a replay that waits gives up. The others make one attempt.
 	attempts uint32
-	// urgent replays ignore a rate-limited key, as they ignore the throttle.
-	urgent bool
+	// passesHolds means that the replay ignores a rate-limited key.
+	passesHolds bool
 	// waits means that the replay waits out each obstacle. The others report it to their supplier.
 	waits bool
 	// counts says which failures are held against the batch.
@@ -27,9 +27,9 @@ type replayRule struct {
 // replayRules is the table. The comments name the batches that each supplier offers.
 var replayRules = map[target.Kind]replayRule{
 	// Dead letters by id, also for another emitter. A parked event is still pending, so Control.Retry sends it.
-	target.Manual: {parallel: 4, attempts: 1, urgent: true, counts: always},
+	target.Manual: {parallel: 4, passesHolds: true, counts: always},
 	// Dead letters below max_retries, but no poison, and only for their own emitter. Each scan has a new budget.
-	target.Scheduled: {parallel: 1, rate: 20, attempts: 1, counts: ifOthersJustArrived},
+	target.Scheduled: {parallel: 1, rate: 20, counts: ifOthersJustArrived},
 	// A range of dead letters, also for another emitter, or of delivered events. The job sets its own rate. It has far
 	// fewer attempts than an emitter, because the cursor cannot pass a batch that is retried.
 	target.Job: {attempts: 5, waits: true, counts: ifOthersArriveLater},

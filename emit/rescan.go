@@ -99,10 +99,13 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			if ctx.Err() != nil || !r.deps.Lease.Valid() {
 				return after
 			}
-			g.outline(ctx)
+			if err := g.outline(ctx); err != nil { // any later letter might have its key
+				r.log.Warn("scheduled replay stopped", "id", g.letters[0].ID, "error", err)
+				return after
+			}
 			lanes := LaneKeys(r.cfg.Order, g.batch.Deliveries)
 			if !wrapped && last <= start || !whole || s.tooEarly(&g) || g.replay.blockerOf(lanes) != "" {
-				g.replay.Block(lanes, "a dead letter that waits for a later scan")
+				g.replay.Block(lanes, forLaterScan)
 				after = last
 				continue
 			}
@@ -112,12 +115,16 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return after
 			}
 			after = last
-			if !s.goOn(ctx, &g, err, healthy) {
+			if _, held := errors.AsType[keyHeld](err); held {
+				g.replay.Block(lanes, forLaterScan)
+			} else if !s.goOn(ctx, &g, err, healthy) {
 				return after
 			}
 		}
 	}
 }
+
+const forLaterScan = "a dead letter that waits for a later scan"
 
 // scanProgress holds the results of one scan so far.
 type scanProgress struct {
@@ -142,9 +149,6 @@ func (s *scanProgress) tooEarly(g *replayGroup) bool {
 // goOn counts the replay of g, which has ended with err, and waits until the next is due. It reports whether the scan
 // may continue.
 func (s *scanProgress) goOn(ctx context.Context, g *replayGroup, err error, healthy bool) bool {
-	if _, held := errors.AsType[keyHeld](err); held {
-		return true
-	}
 	if err != nil { // claimed by another replay, or currently unavailable
 		return loop.Sleep(ctx, 50*time.Millisecond)
 	}
