@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/fsm"
 )
 
 func TestEveryFileOfALaterVersionIsReportedAsTooNew(t *testing.T) {
@@ -19,4 +20,10 @@ func TestEveryFileOfALaterVersionIsReportedAsTooNew(t *testing.T) {
 func TestADamagedCheckpointIsADiskFault(t *testing.T) {
 	err := OpenError("state", fmt.Errorf("%w: %w", errors.New("malformed"), errState))
 	require.Equal(t, 10, datadir.ExitCodeOf(err, 0))
+}
+
+// A standby writes a checkpoint when it takes over.
+func TestAFullDiskAtATakeoverIsADiskFault(t *testing.T) {
+	err := OpenError("s3://logs", fmt.Errorf("snapshot: %w", fsm.ErrNoSpace))
+	require.Equal(t, datadir.ExitDisk, datadir.ExitCodeOf(err, 0))
 }
