@@ -179,7 +179,7 @@ func (v Verdict) Vacuous() bool {
 // Judge runs every check. A violation fails the run even if other evidence is missing.
 func Judge(in Input) Verdict {
 	known := gather(in.Ops)
-	known.tries = triesOf(in.Attempts)
+	known.tries = triesOf(in)
 	known.holes = len(in.Holes) > 0
 	if known.horizon = oracle.Horizon(in.Logs, committedIndex(in.Observations)); in.Expect.Trimmed {
 		known.horizon = math.MaxUint64 // it moves with the log

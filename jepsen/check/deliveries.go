@@ -88,7 +88,7 @@ func checkDeliveries(in Input, f *facts) *Result {
 			}
 			delete(got, name)
 		}
-		checkMissing(r, in, e, missing)
+		checkMissing(r, in, f, e, missing)
 		for _, name := range sortedKeys(got) {
 			source, id, _ := strings.Cut(name, " ")
 			if f.mayBeGone(key{e.Channel, source, id}) {
@@ -108,11 +108,12 @@ func owes(f *facts, e EmitterInfo, event string) bool {
 
 // checkMissing allows as many missing events as the ledger admits to: the discarded and the lost ones, and the pending
 // ones if the run did not wait for them.
-func checkMissing(r *Result, in Input, e EmitterInfo, missing []history.Seen) {
+func checkMissing(r *Result, in Input, f *facts, e EmitterInfo, missing []history.Seen) {
 	row, told := rowOf(in, e)
 	excused := min(int(row.Discarded), in.discarded(e.Name))
 	if e.AtMostOnce {
-		excused += int(row.Lost)
+		losable := slices.DeleteFunc(slices.Clone(missing), func(s history.Seen) bool { return !mayLose(in, f, e, s.Source+" "+s.ID) })
+		excused += min(int(row.Lost), len(losable))
 	}
 	switch n := len(missing) - excused; {
 	case n <= 0:
@@ -172,7 +173,10 @@ func checkIDs(in Input, f *facts) *Result {
 		}
 		webhookIDs[name] = a.WebhookID
 		for _, event := range a.Events {
-			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch && !in.getsCopies(a.Emitter) && !mayBePoison(f, e, event) {
+			if in.mayBeCopy(a) {
+				break
+			}
+			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch && !mayBePoison(f, e, event) {
 				r.fail("%s came to %s in compaction %s and then in %s", event, a.Emitter, was, a.Batch)
 			}
 			batchOf[a.Emitter+" "+event] = a.Batch
@@ -227,7 +231,7 @@ func checkFiles(in Input, f *facts) *Result {
 	if in.Expect.Reachable {
 		return r.leaveOut(outOfReach)
 	}
-	lost, events := len(disksLost(in)) > 0, 0
+	lost, events := len(disksLost(in)) > 0 && !in.Expect.Swarm, 0 // the simulator keeps the files on another disk
 	for _, e := range in.Emitters {
 		if e.Kind != "file" || len(f.final[e.Channel]) == 0 {
 			continue

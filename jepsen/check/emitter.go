@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 )
 
@@ -119,10 +120,12 @@ func (in Input) emitter(name string) (EmitterInfo, bool) {
 // acted reports whether any act of an operator fits.
 func (in Input) acted(fits func(history.Act) bool) bool { return slices.ContainsFunc(in.Acts, fits) }
 
-// getsCopies reports whether an operator has sent events to the emitter outside their own batches and order.
-func (in Input) getsCopies(emitter string) bool {
+// mayBeCopy reports whether an operator may have caused an attempt, with events outside their own batches and order.
+func (in Input) mayBeCopy(attempt destination.Attempt) bool {
+	at := in.since(attempt.At)
 	return in.acted(func(a history.Act) bool {
-		return a.Receiver == emitter && (a.Emitter != emitter || a.Kind == history.DeliveredJob)
+		copies := a.Receiver == attempt.Emitter && (a.Emitter != a.Receiver || a.Kind == history.DeliveredJob)
+		return copies && a.From <= at && at-int64(commitWithin) <= a.To
 	})
 }
 

@@ -65,9 +65,16 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		}, func(in *Input) { in.hook().AtMostOnce = false }},
 		"a job that skips": {"jobs", "have not arrived", func(in *Input) {
 			in.again(1, 60*second)
-			in.Acts = []history.Act{{Kind: history.DeliveredJob, From: 59 * second, Emitter: "hook", Receiver: "hook",
+			in.Acts = []history.Act{{Kind: history.DeliveredJob, From: 59 * second, To: 61 * second, Emitter: "hook", Receiver: "hook",
 				Job: &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1}}}
-		}, func(in *Input) { in.Acts[0].Job.Skipped, in.Acts[0].Job.Failed = 0, 1 }},
+		}, func(in *Input) { in.Acts[0].Job.Skipped, in.Acts[0].Job.Gone = 0, 1 }},
+		"a job that gives up for no reason": {"jobs", "nothing refused them", func(in *Input) {
+			in.Acts = []history.Act{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
+		}, func(in *Input) { in.again(1, 60*second).Status = 400 }},
+		"a job out of order": {"order per key", "first after", func(in *Input) {
+			in.again(2, second).Job = "j"
+			in.again(1, 2*second).Job = "j"
+		}, func(in *Input) { in.Attempts[len(in.Attempts)-1].Job = "another" }},
 		"a paused emitter that sends": {"pauses", "was paused", func(in *Input) {
 			in.again(1, 10*second)
 			in.Acts = []history.Act{{Kind: history.Pause, Emitter: "hook", To: second, Until: 20 * second}}

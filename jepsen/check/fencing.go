@@ -52,7 +52,7 @@ func checkFencing(in Input, _ *facts) *Result {
 	late := map[string]int64{} // emitter, node, ownership -> first attempt that came too late
 	for _, a := range in.Attempts {
 		at := ownership(owners[a.Emitter], a.At)
-		if a.From == "" || at < 0 || in.getsCopies(a.Emitter) { // another emitter's owner may send those
+		if a.From == "" || at < 0 || in.mayBeCopy(a) { // another emitter's owner may send those
 			continue
 		}
 		r.Numbers["attempts"]++

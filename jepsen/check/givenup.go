@@ -1,9 +1,8 @@
 package check
 
 import (
+	"math"
 	"net/http"
-
-	"penstock/jepsen/destination"
 )
 
 // strictAttempts is the budget FourAttempts.
@@ -13,19 +12,20 @@ const strictAttempts = 4
 type tried struct {
 	all, refused    int // refused: it did not answer 200
 	forGood, poison bool
+	lastRefusal     int64 // since the start of the run
 }
 
 // triesOf counts the attempts by emitter and event, and those of all its events by emitter alone.
-func triesOf(attempts []destination.Attempt) map[string]tried {
+func triesOf(in Input) map[string]tried {
 	tries := map[string]tried{}
-	for _, a := range attempts {
+	for _, a := range in.Attempts {
 		for _, event := range a.Events {
 			status := a.StatusOf(event)
 			for _, name := range []string{a.Emitter + " " + event, a.Emitter} {
 				t := tries[name]
 				t.all++
 				if status != http.StatusOK {
-					t.refused++
+					t.refused, t.lastRefusal = t.refused+1, in.since(max(a.At, a.Until))
 				}
 				t.forGood = t.forGood || status == http.StatusBadRequest
 				t.poison = t.poison || status == http.StatusUnprocessableEntity
@@ -44,10 +44,26 @@ func mayGiveUp(f *facts, e EmitterInfo, event string) bool {
 	case t.forGood:
 		return true
 	case e.Budget == Seconds:
-		return f.tries[e.Name].refused > 0
+		v := f.fateOf(e.Channel, event)
+		return v == nil || refusedSince(f, e.Name, v.sentAt)
 	default:
 		return e.Budget == FourAttempts && t.refused > 0 && t.all >= strictAttempts
 	}
+}
+
+// refusedSince reports whether a destination has refused anything since a time, or so shortly before that the breaker
+// may still have been open.
+func refusedSince(f *facts, emitter string, since int64) bool {
+	t := f.tries[emitter]
+	return t.refused > 0 && t.lastRefusal >= since-recovery
+}
+
+// mayLose reports whether an at-most-once emitter had a reason to lose an event: its attempt failed, its time ended
+// during an outage, or its run ended between the claim and the attempt.
+func mayLose(in Input, f *facts, e EmitterInfo, event string) bool {
+	v := f.fateOf(e.Channel, event)
+	return v == nil || f.tries[e.Name+" "+event].all > 0 || e.Budget == Seconds && refusedSince(f, e.Name, v.sentAt) ||
+		overlaps(faultSpans(in, e.Name), v.sentAt, math.MaxInt64)
 }
 
 // mayBePoison reports whether the event, the emitter's filter or the destination gave a reason for poison.

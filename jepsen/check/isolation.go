@@ -120,7 +120,7 @@ func checkWaits(in Input, f *facts) *Result {
 			tried[a.Emitter+" "+event] = true
 		}
 		v, answered := f.fateOf(e.Channel, a.Events[0]), in.since(a.Until)
-		if a.RetryAfter == 0 || !first || e.AtMostOnce || e.BackoffMax == 0 || e.first(v) != sends || in.getsCopies(e.Name) || in.discarded(e.Name) > 0 ||
+		if a.RetryAfter == 0 || !first || e.AtMostOnce || e.BackoffMax == 0 || e.first(v) != sends || in.mayBeCopy(a) || in.discarded(e.Name) > 0 ||
 			e.Budget == Seconds || overlaps(busy, v.sentAt, answered+int64(time.Second)) {
 			continue
 		}
@@ -130,7 +130,7 @@ func checkWaits(in Input, f *facts) *Result {
 			if next.At >= until {
 				break
 			}
-			if next.Emitter == a.Emitter && next.At > a.Until+inFlight && sharesKey(f, e, a, next) && !in.replaysByID(e.Name, in.since(next.At)) {
+			if next.Emitter == a.Emitter && next.At > a.Until+inFlight && sharesKey(f, e, a, next) && !in.mayBeCopy(next) && !in.replaysByID(e.Name, in.since(next.At)) {
 				r.fail("%s was told at %v to wait %v with %s, and sent %v after %v", e.Name, round(answered), a.RetryAfter, a.Events[0], next.Events, round(next.At-a.Until))
 			}
 		}
@@ -167,7 +167,7 @@ func checkBounds(in Input, f *facts) *Result {
 	running := map[string][]int64{} // by emitter and node: when each running attempt ends
 	for _, a := range in.Attempts {
 		e, _ := in.emitter(a.Emitter)
-		if e.BatchEvents == 0 || in.getsCopies(e.Name) {
+		if e.BatchEvents == 0 || in.mayBeCopy(a) {
 			continue
 		}
 		if r.Numbers["attempts"]++; len(a.Events) > e.BatchEvents {

@@ -28,12 +28,22 @@ func checkJobs(in Input, f *facts) *Result {
 		if j.Delivered > len(arrived) {
 			r.fail("a %s says %d delivered, but %s has kept %d since its start: %+v", a.Kind, j.Delivered, a.Receiver, len(arrived), *j)
 		}
+		if j.Failed > 0 && !mayFail(in, f, a) {
+			r.fail("a %s for %s counts events as failed, although nothing refused them: %+v", a.Kind, a.Receiver, *j)
+		}
 		missing := slices.DeleteFunc(owedBy(in, f, a), func(event string) bool { return arrived[event] })
 		if j.State == "done" && len(missing) > j.Failed+j.Gone+closedElsewhere(in, a) {
 			r.fail("a %s for %s is done, but %d events have not arrived, such as %s: %+v", a.Kind, a.Receiver, len(missing), missing[0], *j)
 		}
 	}
 	return r.compared(len(r.Numbers), true, noActs)
+}
+
+// mayFail reports whether the destination or the receiver's selection may have refused an event of a job.
+func mayFail(in Input, f *facts, job history.Act) bool {
+	e, _ := in.emitter(job.Receiver)
+	selects := slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.Tenants != nil || s.Types != nil || s.None })
+	return selects || refusedSince(f, e.Name, job.From)
 }
 
 // arrivedSince counts an attempt from its answer, because only then can it close a dead letter.
@@ -86,7 +96,7 @@ func owedBy(in Input, f *facts, job history.Act) (owed []string) {
 // pauseWithin is how long an owner may need to notice a pause.
 const pauseWithin = int64(3 * time.Second)
 
-// checkPauses verifies that a paused emitter sends nothing, also after a restart or a move. A replay by id may.
+// checkPauses verifies that a paused emitter sends nothing, also after a restart or a move.
 func checkPauses(in Input, _ *facts) *Result {
 	r := newResult("pauses")
 	busy := faultSpans(in, "")
@@ -94,10 +104,12 @@ func checkPauses(in Input, _ *facts) *Result {
 		if p.Kind != history.Pause || p.To == math.MaxInt64 {
 			continue
 		}
-		r.Numbers["pauses"]++
 		from := calm(busy, calm(busy, p.To)+pauseWithin)
+		if from < p.Until {
+			r.Numbers["pauses"]++
+		}
 		for _, a := range in.Attempts {
-			if at := in.since(a.At); a.Emitter == p.Emitter && from < at && at < p.Until && !in.replaysByID(a.Emitter, at) {
+			if at := in.since(a.At); a.Emitter == p.Emitter && from < at && at < p.Until {
 				r.fail("%s was paused at %v, and sent %s at %v", a.Emitter, round(p.To), a.Events[0], round(at))
 			}
 		}

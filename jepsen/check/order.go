@@ -8,26 +8,35 @@ import (
 
 // checkKeyOrder verifies that the first arrivals of each key are in log order, and with order total those of all keys.
 // Each key belongs to one writer, which numbers its events. A repeat may come late, and so may a replay of an event
-// that was poison or a dead letter.
+// that was poison or a dead letter. A job of delivered events has an order of its own, which only a sink can tell apart.
 func checkKeyOrder(in Input, f *facts) *Result {
 	r := newResult("order per key")
 	ordered, keys := false, 0
 	for _, e := range in.Emitters {
-		if !e.posts() || !e.Ordered || in.getsCopies(e.Name) {
+		if !e.posts() || !e.Ordered {
 			continue
 		}
 		ordered = true
-		o := newOrder(f, e)
+		byJob := map[string]*order{}
 		for _, a := range in.Attempts {
 			if a.Emitter != e.Name {
 				continue
 			}
+			if byJob[a.Job] == nil {
+				byJob[a.Job] = newOrder(f, e)
+			}
 			for _, event := range a.KeptEvents() {
-				o.arrive(r, event)
+				// A job may give up on a refused event, and its next owner may try again.
+				if a.Job == "" && in.mayBeCopy(a) || a.Job != "" && f.tries[e.Name+" "+event].refused > 0 {
+					byJob[a.Job].seen[event] = true
+				}
+				byJob[a.Job].arrive(r, event)
 			}
 		}
-		r.Numbers["keys "+e.Name] = int64(len(o.last))
-		keys += len(o.last)
+		for _, o := range byJob {
+			r.Numbers["keys "+e.Name] += int64(len(o.last))
+			keys += len(o.last)
+		}
 	}
 	return r.compared(keys, !ordered, "no channel of the workload is ordered")
 }

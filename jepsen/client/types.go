@@ -91,6 +91,8 @@ type DeadLetter struct {
 	Position string `json:"position"`
 	State    string `json:"state"`
 	Events   int    `json:"events,omitempty"` // of a parked or retrying batch
+	// Redeliveries counts the replays that have failed.
+	Redeliveries int `json:"redeliveries,omitempty"`
 }
 
 // Page is one page of committed events.

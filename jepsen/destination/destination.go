@@ -60,6 +60,7 @@ type Attempt struct {
 	// Only the simulator's destinations record the rest.
 	Until      int64         `json:"until,omitempty"` // unix ns of the answer
 	RetryAfter time.Duration `json:"retry_after,omitempty"`
+	Job        string        `json:"job,omitempty"` // as a sink is told
 	// Failed has the status of each event that a sink has not kept, although it kept the attempt.
 	Failed map[string]int `json:"failed,omitempty"`
 }

@@ -39,6 +39,9 @@ func troubleBucket(a *act, faults *map[*host]int) {
 	}
 	add(1)
 	a.confirm("for %d nodes", len(a.hosts))
+	if a.oneIn(2) {
+		time.Sleep(30 * time.Second) // long enough for the standby to take over
+	}
 	a.lasting(func() { add(-1) })
 	if a.Kind == "bucket-flaky" {
 		time.Sleep(latestRequest)

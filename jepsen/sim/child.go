@@ -33,7 +33,7 @@ type result struct {
 	Virtual time.Duration
 	Events  int64          // acknowledged
 	Steps   map[string]int // confirmed, by kind
-	Passed  []string       // checks that had something to compare
+	Passed  map[string]int // by check: 1 if it had something to compare
 	Reached []string
 }
 
@@ -86,10 +86,10 @@ func awaitResult(played <-chan func() result, beats *atomic.Int64) result {
 // judge runs outside the bubble. After a failure it saves the whole evidence, and the harness's timeline page.
 func (r *run) judge(in check.Input, virtual time.Duration) result {
 	verdict := check.Judge(in)
-	res := result{Broken: firstBroken(verdict), Why: verdict.Why, Virtual: virtual, Steps: map[string]int{}}
+	res := result{Broken: firstBroken(verdict), Why: verdict.Why, Virtual: virtual, Steps: map[string]int{}, Passed: map[string]int{}}
 	for _, c := range verdict.Checks {
-		if c.Status == check.Pass {
-			res.Passed = append(res.Passed, c.Name)
+		if res.Passed[c.Name] = 0; c.Status == check.Pass {
+			res.Passed[c.Name] = 1
 		}
 		if c.Name == "set" {
 			res.Events = c.Numbers["acked"]

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -69,40 +70,55 @@ func (p *process) mustHaveEnded() {
 	}
 }
 
-// damage flips bits in a file of the log, a snapshot or the checkpoint, or cuts its end off. It says what it did.
-func damage(d dice, disk *memfs.FS) (string, error) {
-	files := slices.DeleteFunc(filesBelow(disk, dataDir), func(path string) bool { return strings.Contains(path, "damaged") })
-	part := pick(d, ".seg", ".seg", ".seg", ".seg", "snapshots", "fsm.db", "wal/mark")
-	if files = slices.DeleteFunc(files, func(path string) bool { return !strings.Contains(path, part) }); len(files) == 0 {
-		return "", nil
-	}
-	path := pick(d, pick(d, files...), files[len(files)-1])
-	content, err := vfs.ReadFile(disk, path)
-	used := len(bytes.TrimRight(content, "\x00"))
-	if err != nil || used == 0 {
-		return "", err
-	}
-	at := used - 1 - d.IntN(pick(d, used, min(used, 64<<10)))
-	for content[at] == 0 && at > 0 { // most of a block is padding
-		at--
-	}
-	f, err := disk.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	what := fmt.Sprintf("%s is cut at byte %d of %d", path, at, used)
-	if d.oneIn(4) {
-		err = f.Truncate(int64(at))
-	} else {
-		what = fmt.Sprintf("%s has a flipped bit in byte %d of %d", path, at, used)
-		_, err = f.WriteAt([]byte{content[at] ^ 1<<d.IntN(8)}, int64(at))
-	}
-	if err != nil {
-		return "", err
-	}
-	return what, f.Sync()
+// spot is one used byte of a file.
+type spot struct {
+	path    string
+	at      int
+	content []byte // of the whole file
 }
+
+// drawSpot returns false if no file has the part in its path.
+func drawSpot(d dice, disk *memfs.FS, part string) (spot, bool) {
+	files := slices.DeleteFunc(filesBelow(disk, dataDir), func(path string) bool {
+		return !strings.Contains(path, part) || strings.Contains(path, "damaged")
+	})
+	if len(files) == 0 {
+		return spot{}, false
+	}
+	s := spot{path: pick(d, pick(d, files...), files[len(files)-1])}
+	s.content = made(vfs.ReadFile(disk, s.path))
+	used := len(bytes.TrimRight(s.content, "\x00"))
+	if used == 0 {
+		return spot{}, false
+	}
+	s.at = used - 1 - d.IntN(pick(d, used, min(used, 64<<10)))
+	for s.content[s.at] == 0 && s.at > 0 { // most of a block is padding
+		s.at--
+	}
+	return s, true
+}
+
+// flip inverts bits of the byte, unless the file has changed around it. So a second call undoes the first.
+func (s spot) flip(disk *memfs.FS, bits byte) {
+	from := max(s.at-64, 0)
+	if now, _ := vfs.ReadFile(disk, s.path); len(now) <= s.at || !bytes.Equal(now[from:s.at+1], s.content[from:s.at+1]) {
+		return
+	}
+	s.content[s.at] ^= bits
+	s.change(disk, func(f vfs.File) { made(f.WriteAt(s.content[s.at:s.at+1], int64(s.at))) })
+}
+
+func (s spot) cut(disk *memfs.FS) {
+	s.change(disk, func(f vfs.File) { must(f.Truncate(int64(s.at))) })
+}
+
+func (s spot) change(disk *memfs.FS, do func(vfs.File)) {
+	f := made(disk.OpenFile(s.path, os.O_RDWR, 0))
+	do(f)
+	must(errors.Join(f.Sync(), f.Close()))
+}
+
+func (s spot) String() string { return fmt.Sprintf("byte %d of %s", s.at, s.path) }
 
 func filesBelow(disk vfs.FS, dir string) (paths []string) {
 	entries, _ := disk.ReadDir(dir) // a missing directory has none

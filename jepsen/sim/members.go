@@ -20,7 +20,9 @@ import (
 // memberFaults take data or a vote from a node, or move the leadership.
 var memberFaults = []kind{
 	{name: "damage", targets: spareNodes, do: damageDisk, serial: true},
-	{name: "lost-disk", targets: spareNodes, do: loseDisk, serial: true},
+	{name: "damage-only-copy", targets: loneNode, do: damageOnlyCopy, serial: true},
+	{name: "lost-disk", targets: spareNodes, do: loseDisks, serial: true},
+	{name: "replace-all", targets: func(p plan) []string { return only(p.Nodes > 2, []string{"all"}) }, do: loseDisks, serial: true},
 	{name: "remove", targets: spareVoters, do: removeMember, serial: true},
 	{name: "demote", targets: spareVoters, do: demoteMember, serial: true},
 	{name: "transfer", targets: peers, do: transfer},
@@ -30,6 +32,7 @@ var memberFaults = []kind{
 
 func spareVoters(p plan) []string { return only(p.Nodes > 2, oneNode(p)) }
 func spareNodes(p plan) []string  { return only(p.Nodes > 2 || p.Bucket, oneNode(p)) }
+func loneNode(p plan) []string    { return only(p.Nodes == 1, []string{"n1"}) }
 
 // restorable excludes the channels whose promises a restore cannot keep, and the clients that cannot be held.
 func restorable(p plan) []string {
@@ -44,26 +47,54 @@ func damageDisk(a *act) {
 	if a.plan.Bucket {
 		h.allow(datadir.ExitFailed) // the next start reads the log from the bucket again
 	}
-	var what string
-	release := h.hold(func() {
+	a.lasting(h.hold(func() {
 		h.kill("killed")
 		h.disk = h.disk.Fork()
-		var err error
-		what, err = damage(a.dice, h.disk)
-		must(err)
-	})
-	if what != "" {
-		a.confirm("%s", what)
-	}
-	a.lasting(release)
+		switch s, found := drawSpot(a.dice, h.disk, pick(a.dice, ".seg", ".seg", ".seg", "snapshots", "fsm.db", "fsm.db", "wal/mark")); {
+		case found && a.oneIn(4):
+			s.cut(h.disk)
+			a.confirm("cut at %v", s)
+		case found:
+			s.flip(h.disk, 1<<a.IntN(8))
+			a.confirm("a bit in %v", s)
+		}
+	}))
 	a.until("the cluster heals", a.healthy)
 	time.Sleep(h.config().WAL.Scrub.Duration())
 	a.until("the cluster heals", a.healthy)
 }
 
+// damageOnlyCopy flips a bit in the log of a cluster of one, and later flips it back. Meanwhile the node may refuse to
+// run, but it may not drop the entry and go on.
+func damageOnlyCopy(a *act) {
+	h, bit := a.hosts[0], byte(1<<a.IntN(8))
+	defer h.allow(datadir.ExitDamage)()
+	var s spot
+	found := false
+	h.hold(func() {
+		h.kill("killed")
+		if s, found = drawSpot(a.dice, h.disk, ".seg"); found {
+			s.flip(h.disk, bit)
+			a.confirm("a bit in %v", s)
+		}
+	})()
+	a.lasting()
+	h.hold(func() {
+		if h.kill("killed"); found {
+			s.flip(h.disk, bit)
+		}
+	})()
+}
+
+// loseDisks replaces one machine after the other.
+func loseDisks(a *act) {
+	for _, h := range a.hosts {
+		loseDisk(a, h)
+	}
+}
+
 // loseDisk first starts the node under its old id, which the others must refuse.
-func loseDisk(a *act) {
-	h := a.hosts[0]
+func loseDisk(a *act, h *host) {
 	if !a.until("the cluster is healthy before", a.healthy) {
 		return
 	}

@@ -21,6 +21,7 @@ import (
 // operatorActs change specs and send events again, whatever faults act meanwhile.
 var operatorActs = []kind{
 	{name: "select", targets: anyEmitter, do: reselect},
+	{name: "resize", targets: anyEmitter, do: resize},
 	{name: "replace-emitter", targets: anyEmitter, do: replaceEmitter},
 	{name: "pause", targets: anyEmitter, do: pause},
 	{name: "replay", targets: replayable, do: replayByID, harmless: true},
@@ -128,6 +129,14 @@ func reselect(a *act) {
 	a.changeSpec(func(c *channel, i int) { c.Emitters[i].selection = drawSelection(a.dice) })
 }
 
+// resize changes the size of batches and the concurrency. The batches that exist must keep their members.
+func resize(a *act) {
+	a.changeSpec(func(c *channel, i int) {
+		e, drawn := &c.Emitters[i], c.drawEmitter(a.dice, "")
+		e.Batch, e.Concurrency = drawn.Batch, drawn.Concurrency
+	})
+}
+
 // replaceEmitter drains an emitter, and adds its successor in the same change.
 func replaceEmitter(a *act) {
 	a.changeSpec(func(c *channel, i int) {
@@ -184,6 +193,8 @@ func (a *act) noteSpec(c channel, change history.Act) {
 		} else if e.Name != a.Target {
 			continue
 		}
+		info.BatchEvents, info.Concurrency = max(info.BatchEvents, e.Batch), max(info.Concurrency, e.Concurrency)
+		info.Prompt = min(info.Prompt, c.contract(a.plan, e).Prompt)
 		info.Selections[len(info.Selections)-1].Until = change.To
 		info.Selections, info.Passing = append(info.Selections, e.from(change.From)), info.Passing || e.Draining
 	}

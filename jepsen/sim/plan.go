@@ -70,7 +70,7 @@ func drawPlan(seed uint64) plan {
 	p := plan{
 		Seed: seed, Nodes: pick(d, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Time: pick[time.Duration](d, 40, 60, 90, 120, 180) * time.Second,
 		Fsync: pick[time.Duration](d, 0, 1, 1, 5, 20) * time.Millisecond, Scan: pick[time.Duration](d, 5, 20, 60) * time.Second,
-		Keep: d.oneIn(2), Tight: d.oneIn(8), Offsets: d.oneIn(12), Timed: d.oneIn(8), Flood: d.oneIn(8),
+		Keep: d.oneIn(2), Tight: d.oneIn(8), Offsets: d.oneIn(12), Timed: d.oneIn(6), Flood: d.oneIn(8),
 	}
 	if p.Bucket = d.oneIn(8); p.Bucket {
 		p.Nodes = 2
@@ -92,38 +92,63 @@ func drawPlan(seed uint64) plan {
 			p.Channels[i].Rate, p.Channels[i].TroubleOneIn = min(p.Channels[i].Rate, 4), 20
 		}
 	}
+	p.drawSteps(d, p.drawKinds(d, calm), calm)
+	return p
+}
+
+// drawKinds returns the kinds of steps that a plan uses. A kind may be there twice, to be drawn more often.
+func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 	families := [][]kind{destinationFaults, operatorActs}
 	if !calm {
 		families = append(families, machineFaults, memberFaults)
 	}
-	p.drawSteps(d, families)
-	return p
-}
-
-func (p *plan) drawSteps(d dice, families [][]kind) {
-	var chosen []kind
 	for _, family := range families {
 		if !d.oneIn(4) {
 			chosen = append(chosen, some(d, pick(d, 2, 3, 5), family...)...)
 		}
 	}
-	if p.Bucket && d.oneIn(2) {
-		chosen = append(chosen, kindOf("bucket-away"), kindOf("bucket-flaky"))
+	favour := func(suits bool, oneIn int, names ...string) {
+		if suits && d.oneIn(oneIn) {
+			for _, name := range names {
+				chosen = append(chosen, kindOf(name))
+			}
+		}
 	}
-	if p.Timed && d.oneIn(2) {
-		chosen = append(chosen, clockFault)
+	favour(p.Bucket, 2, "bucket-away", "bucket-away", "bucket-flaky")
+	favour(p.Timed, 2, "clocks", "clocks", "transfer") // a wrong clock matters when its node begins to lead
+	favour(!calm, 4, "damage", "damage-only-copy")
+	favour(slices.ContainsFunc(p.Channels, func(c channel) bool { return c.Invalid }), 2, "replay", "replay")
+	clocks := slices.ContainsFunc(chosen, func(k kind) bool { return k.name == clockFault.name })
+	// After a power cut only wall clocks tell how long it lasted, so wrong ones may move the cluster's time.
+	return slices.DeleteFunc(chosen, func(k kind) bool { return len(k.targets(p)) == 0 || clocks && k.name == "power" })
+}
+
+// drawSteps lets a fault of the emitter's owner follow some of the steps that act on an emitter.
+func (p *plan) drawSteps(d dice, kinds []kind, calm bool) {
+	add := func(at time.Duration, kind, target string) {
+		lasts := d.upTo(pick(d, time.Second, 5*time.Second, 20*time.Second, 40*time.Second))
+		p.Steps = append(p.Steps, step{At: at, For: lasts, Kind: kind, Target: target, Seed: d.Uint64()})
 	}
-	chosen = slices.DeleteFunc(chosen, func(k kind) bool { return len(k.targets(*p)) == 0 })
-	if slices.ContainsFunc(chosen, func(k kind) bool { return k.name == clockFault.name }) {
-		// After a power cut only wall clocks tell how long it lasted, so wrong ones may move the cluster's time.
-		chosen = slices.DeleteFunc(chosen, func(k kind) bool { return k.name == "power" })
+	gap, chases := pick[time.Duration](d, 2, 5, 5, 15, 40)*time.Second, !calm && len(peers(*p)) > 0 && d.oneIn(2)
+	for at := d.upTo(2 * gap); at < p.Time && len(kinds) > 0; at += d.upTo(2 * gap) {
+		k := pick(d, kinds...)
+		target := pick(d, k.targets(*p)...)
+		add(at, k.name, target)
+		if chases && p.channelOf(target) != "" && d.oneIn(3) {
+			at += d.upTo(2 * time.Second)
+			add(at, pick(d, "kill", "restart", "partition"), "owner")
+		}
 	}
-	gap := pick[time.Duration](d, 2, 5, 5, 15, 40) * time.Second
-	for at := d.upTo(2 * gap); at < p.Time && len(chosen) > 0; at += d.upTo(2 * gap) {
-		k := pick(d, chosen...)
-		lasts := d.upTo(pick(d, time.Second, 5*time.Second, 20*time.Second))
-		p.Steps = append(p.Steps, step{At: at, For: lasts, Kind: k.name, Target: pick(d, k.targets(*p)...), Seed: d.Uint64()})
+}
+
+// channelOf returns "" unless the name is that of an emitter.
+func (p plan) channelOf(name string) string {
+	for _, c := range p.Channels {
+		if slices.ContainsFunc(c.Emitters, func(e emitter) bool { return e.Name == name }) {
+			return c.Name
+		}
 	}
+	return ""
 }
 
 // stretched returns an interval as it is, except in a plan of several hours.

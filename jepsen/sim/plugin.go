@@ -91,7 +91,7 @@ var classes = map[int]plugin.Class{http.StatusBadRequest: plugin.ClassPermanent,
 // deliver answers event by event, as the protocol demands of a sink.
 func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Instance, b *plugin.SinkBatch) (*pluginv1.DeliverResponse, error) {
 	emitter, _, _ := strings.Cut(in.Name, ".from.")
-	a := destination.Attempt{Emitter: emitter, From: from.name, Batch: b.CompactionId, WebhookID: b.CompactionId, Failed: map[string]int{}}
+	a := destination.Attempt{Emitter: emitter, From: from.name, Batch: b.CompactionId, WebhookID: b.CompactionId, Job: b.Job, Failed: map[string]int{}}
 	whole, blocked, response := accepted, false, &pluginv1.DeliverResponse{}
 	d.mu.Lock()
 	d.checkMarks(in, b)

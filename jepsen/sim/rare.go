@@ -16,6 +16,7 @@ import (
 // The states that steps and clients notice themselves.
 const (
 	ownerChangedDuringJob = "an emitter changed its owner during a job"
+	scheduleDelivered     = "the schedule delivered a dead letter after an outage"
 	floodRefused          = "a channel had its share of the dead letters"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
 )
@@ -65,13 +66,13 @@ var evidentStates = map[string]func(check.Input) bool{
 	"a job gave up on events": func(in check.Input) bool {
 		return slices.ContainsFunc(in.Acts, func(a history.Act) bool { return a.Job != nil && a.Job.Failed > 0 })
 	},
-	"a restored cluster delivered": func(in check.Input) bool {
+	"a cluster was restored from a backup": func(in check.Input) bool {
 		return slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return f.Kind == "restore" && f.Phase == history.Confirmed })
 	},
 }
 
 func rareStates() []string {
-	all := []string{ownerChangedDuringJob, floodRefused, installedWithCarried}
+	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRefused, installedWithCarried}
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(answerStates)), maps.Keys(evidentStates))
 	slices.Sort(all)

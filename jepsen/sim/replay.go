@@ -24,6 +24,7 @@ func (a *act) letters(state string) []client.DeadLetter {
 func (a *act) someLetters() (ids []string, events int, state string) {
 	states := []string{"dead", "poison", "parked", "retrying"}
 	a.Shuffle(len(states), func(i, j int) { states[i], states[j] = states[j], states[i] })
+	states = append(some(a.dice, 2, "parked", "poison"), states...) // the rarer ones
 	for _, state = range states {
 		list := some(a.dice, pick(a.dice, 1, 3), a.letters(state)...)
 		for _, d := range list[:min(len(list), 50)] {
@@ -108,14 +109,17 @@ func replayDelivered(a *act) {
 
 // runJob starts a job, and may pause or cancel it. A slow rate lets other steps meet it.
 func (a *act) runJob(record *history.Act, request apitype.JobRequest) {
-	request.Channel, request.Emitter, request.Reason, request.Rate = record.Channel, a.Target, a.reason(), pick(a.dice, "", "20/s", "100/s")
+	c, _ := a.channel()
+	slow := fmt.Sprintf("%.0f/s", max(2*c.Rate, 1))
+	request.Channel, request.Emitter, request.Reason, request.Rate = record.Channel, a.Target, a.reason(), pick(a.dice, "", "100/s", slow, slow)
 	var job history.Job
-	if a.post(a.ctx, "/v1/jobs", request, &job) != nil {
+	if err := a.post(a.ctx, "/v1/jobs", request, &job); err != nil {
+		a.settle(record, apitype.ActResult{}, err, "")
 		return
 	}
 	record.Job, record.Reason = &job, a.reason()
 	a.confirm("%d events", job.Total)
-	before := a.epochOf(record.Channel)
+	before := a.rowOf(a.ctx, a.Target).Epoch
 	switch a.IntN(8) {
 	case 0:
 		_ = a.controlJob(a.ctx, job.ID, "pause") // the end of the run resumes it in any case
@@ -124,28 +128,41 @@ func (a *act) runJob(record *history.Act, request apitype.JobRequest) {
 		a.lasting(func() { _ = a.controlJob(a.ctx, job.ID, "cancel") })
 	}
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
-		epoch := a.epochOf(record.Channel)
+		epoch := a.rowOf(a.ctx, a.Target).Epoch
 		if a.anyClient().GetJSON(a.ctx, "/v1/jobs/"+job.ID, nil, &job) == nil && job.State != "running" {
+			if job.State != "paused" {
+				record.To = a.clock.Now()
+			}
 			return
 		}
 		if before != 0 && epoch > before {
 			a.reach(ownerChangedDuringJob)
-			return
 		}
 	}
 }
 
-// epochOf returns 0 if the cluster does not answer.
-func (a *act) epochOf(channel string) uint64 {
-	l, _ := a.anyClient().Ledger(a.ctx, channel)
-	if i := slices.IndexFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Emitter == a.Target }); i >= 0 {
-		return l.Emitters[i].Epoch
-	}
-	return 0
-}
-
 func (r *run) controlJob(ctx context.Context, id, verb string) error {
 	return r.post(ctx, "/v1/jobs/"+id+"/"+verb, apitype.ReasonRequest{Reason: verb}, nil)
+}
+
+// scheduleResumes demands that scheduled replays go on once the destinations are mended. Each emitter that has a dead
+// letter without a failed replay must deliver something. Poison and parked events are not in that list.
+func (r *run) scheduleResumes() {
+	before := map[string]int{} // by emitter
+	r.within("scheduled replays", 5*time.Minute, func(ctx context.Context) (waiting error) {
+		for name, e := range r.contracts {
+			list, err := r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {e.Channel}, "emitter": {name}, "state": {"dead"}})
+			if err != nil {
+				return err
+			}
+			if before[name] = max(before[name], len(list)); len(list) < before[name] {
+				r.reach(scheduleDelivered)
+			} else if !e.AtMostOnce && slices.ContainsFunc(list, func(d client.DeadLetter) bool { return d.Redeliveries == 0 }) {
+				waiting = fmt.Errorf("%s still has its %d dead letters", name, len(list))
+			}
+		}
+		return waiting
+	})
 }
 
 // jobsEnded resumes the paused jobs, and gives each act the last state of its job.

@@ -160,6 +160,7 @@ func (r *run) resolve() {
 		return nil
 	})
 	r.within("jobs ended", resolvedWithin, r.jobsEnded)
+	r.scheduleResumes()
 }
 
 // within polls a condition, and records whether it came true in time.

@@ -92,7 +92,7 @@ func TestAClusterLosesNothingInAPowerCut(t *testing.T) {
 	r := passes(t, p)
 	require.Positive(t, r.Events)
 	require.Equal(t, 1, r.Steps["power"])
-	require.Subset(t, r.Passed, []string{"set", "deliveries", "ledger", "logs", "state hashes"})
+	require.Subset(t, r.Passed, map[string]int{"set": 1, "deliveries": 1, "ledger": 1, "logs": 1, "state hashes": 1})
 }
 
 func TestAFailureNamesItsSeedItsCheckAndItsSteps(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/jepsen/client"
 	"penstock/jepsen/history"
 )
 
@@ -114,14 +115,24 @@ func (a *act) resolve() []*host {
 	return []*host{pick(a.dice, a.run.hosts...)}
 }
 
+// someOwner prefers the owner of the emitter on which the previous step has acted.
 func (a *act) someOwner() string {
+	name := a.plan.Steps[max(a.id-2, 0)].Target
+	if a.plan.channelOf(name) == "" {
+		name = pick(a.dice, anyEmitter(a.plan)...)
+	}
 	ctx, cancel := context.WithTimeout(a.ctx, 100*time.Millisecond)
 	defer cancel()
-	l, err := pick(a.dice, a.clients...).Ledger(ctx, pick(a.dice, a.plan.Channels...).Name)
-	if err != nil || len(l.Emitters) == 0 {
-		return ""
+	return a.rowOf(ctx, name).Owner
+}
+
+// rowOf returns the zero value if the cluster does not answer.
+func (r *run) rowOf(ctx context.Context, emitter string) client.LedgerRow {
+	l, _ := r.anyClient().Ledger(ctx, r.plan.channelOf(emitter))
+	if i := slices.IndexFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Emitter == emitter }); i >= 0 {
+		return l.Emitters[i]
 	}
-	return pick(a.dice, l.Emitters...).Owner
+	return client.LedgerRow{}
 }
 
 func (a *act) log(phase, detail string) {

@@ -29,8 +29,8 @@ func (t *totals) add(r result) {
 	for kind, n := range r.Steps {
 		t.steps[kind] += n
 	}
-	for _, name := range r.Passed {
-		t.passed[name]++
+	for name, n := range r.Passed {
+		t.passed[name] += n
 	}
 	for _, state := range r.Reached {
 		t.reached[state]++
