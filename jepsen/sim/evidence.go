@@ -164,8 +164,11 @@ func (r *run) readHistories(in *check.Input) {
 
 func (r *run) expect() check.Expect {
 	p := r.plan
+	r.events.Lock()
+	defer r.events.Unlock()
+	installed := r.events.reached[loggedStates[installLine]] // a snapshot brings no delivered events
 	e := check.Expect{
-		Swarm: true, Channels: p.judged(), MinFinalRead: p.Nodes, Bucket: p.Bucket, Trimmed: !p.Keep || p.Tight || r.restored.Load(),
+		Swarm: true, Channels: p.judged(), MinFinalRead: p.Nodes, Bucket: p.Bucket, Trimmed: !p.Keep || p.Tight || installed || r.restored.Load(),
 		Quiet: slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
 	}
 	if p.Bucket {
