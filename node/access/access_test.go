@@ -123,6 +123,16 @@ func TestRolesGrantTheRightsOfTheirRoutes(t *testing.T) {
 		{[]string{"operator", "consumer:*"}, export, "", true},
 		{[]string{"operator", "consumer:*", "!consumer:secret"}, export, "", false},
 		{[]string{"consumer:*"}, export, "", false},
+		{[]string{"operator", "consumer:o*"}, export, "", false},
+		{[]string{"operator", "producer:*"}, export, "", false},
+		{[]string{"operator", "consumer:*", "!producer:secret"}, export, "", true},
+		{[]string{"operator", "consumer:*", "!consumer:secret"}, export, "secret", false},
+		{[]string{"operator", "consumer:*", "!operator"}, export, "orders", false},
+		{[]string{"producer:eu-*"}, NeedAny(Producer), "not-eu-orders", false},
+		{[]string{"producer:orders"}, NeedAny(Producer), "Orders", false},
+		{[]string{"producer:orders"}, Need{Also: []Role{Producer, Consumer}}, "orders", false},
+		{[]string{"admin", "operator"}, NeedAny(Producer, Consumer), "orders", false},
+		{[]string{"viewer"}, NeedAny(Operator, Admin), "", false},
 	} {
 		token, text := entry(t, "x", c.rules...)
 		g, _ := authorizerOf(t, text)
