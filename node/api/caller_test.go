@@ -2,7 +2,9 @@ package api
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -95,4 +97,50 @@ func TestOverQuotaIs429WithReasonAndRetryAfter(t *testing.T) {
 		s.call("POST", ordersPath, batch(name), batchType, as["free"]).ok(&got)
 		require.Equal(t, 1, got.Accepted, "the refused event was not stored")
 	}
+}
+
+func TestOneForeignSourceRefusesAWholeBatch(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	as := s.withEntries(map[string]string{"shop": `allow: ["producer:orders source=/s"]`})
+	for _, id := range []string{"a", "b"} {
+		body := strings.Replace(batch("a", "b"), `"`+id+`","source":"/s"`, `"`+id+`","source":"/other"`, 1)
+		for _, query := range []string{"", "?source=/s&offset=1:1"} {
+			s.call("POST", ordersPath+query, body, batchType, as["shop"]).problem(403, "forbidden")
+		}
+	}
+	require.Zero(t, accepted(t, s))
+}
+
+func TestAQueryCannotLendACallerTheRightsOfAnotherChannel(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	as := s.withEntries(map[string]string{"bills": `allow: ["producer:bills", "consumer:bills"]`})
+	s.call("POST", ordersPath+"?channel=bills", batch("a"), batchType, as["bills"]).problem(403, "forbidden")
+	s.call("GET", ordersPath+"?channel=bills", "", as["bills"]).problem(403, "forbidden")
+}
+
+func TestAConsumerSeesAllOffsetsOnlyOfItsOwnChannel(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	s.call("POST", ordersPath+"?source=erp&offset=1:1", "[]", batchType).ok(nil)
+	as := s.withEntries(map[string]string{
+		"orders": `allow: ["producer:orders source=shop", "consumer:orders"]`,
+		"bills":  `allow: ["producer:orders source=shop", "consumer:bills"]`,
+	})
+	for name, header := range as {
+		require.Equal(t, name == "orders", strings.Contains(s.call("GET", "/v1/channels/orders/offsets", "", header).ok(nil).body, "erp"), name)
+	}
+}
+
+func TestARequestWithoutEventsCountsAsOneForTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		as := s.withEntries(map[string]string{"few": `allow: ["producer:orders"], quota: {events: 1}`})
+		for _, offset := range []string{"1:1", "2:2"} {
+			s.call("POST", ordersPath+"?source=s&offset="+offset, "[]", batchType, as["few"]).ok(nil)
+		}
+		s.call("POST", ordersPath+"?source=s&offset=3:3", "[]", batchType, as["few"]).problem(429, "quota-exceeded")
+	})
 }

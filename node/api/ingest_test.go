@@ -362,6 +362,9 @@ func TestSourceOffsetsAreCommittedWithTheEvents(t *testing.T) {
 	for _, bad := range []string{"?source=s", "?partition=p", "?source=s&offset=x", "?offset=1:1", "?source=" + strings.Repeat("s", 257) + "&offset=1:1"} {
 		s.call("POST", ordersPath+bad, batch("a"), batchType).problem(400, "bad-request")
 	}
+	for _, bad := range []string{"?source=s&offset=", "?source=s&offset=1:1&offset=2:2", "?source=s&offset=1:1&partition=" + strings.Repeat("p", 257)} {
+		s.call("POST", ordersPath+bad, batch("a"), batchType).problem(400, "bad-request")
+	}
 	s.get("/v1/channels/orders/offsets/s/p").problem(404, "not-found")
 	s.call("POST", ordersPath+"?source=s&partition=p&offset=7:2", batch("a"), batchType).ok(nil)
 	s.call("POST", ordersPath+"?source=s&partition=p&offset=5:3:closed", "[]", batchType).ok(nil)
@@ -379,6 +382,8 @@ func TestSourceOffsetsAreCommittedWithTheEvents(t *testing.T) {
 	s.call("POST", ordersPath+"?source=%2Fa%2Fb&partition=&offset=1:1", batch("c"), batchType).ok(nil)
 	s.get("/v1/channels/orders/offsets").ok(&list)
 	require.Equal(t, "/a/b", list.Offsets[0].Source)
+	longest := strings.Repeat("x", maxSourceBytes)
+	s.call("POST", ordersPath+"?offset=1:1&source="+longest+"&partition="+longest, "[]", batchType).ok(nil)
 }
 
 func TestOffsetsAreLinearizableUnlessStaleIsAskedFor(t *testing.T) {

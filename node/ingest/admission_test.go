@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/event"
 )
 
 func TestTwentyCallersTogetherLockNoSmallRequestOut(t *testing.T) {
@@ -30,4 +32,68 @@ func TestAdmissionForgetsACallerAfterItsLastRequest(t *testing.T) {
 	first.Leave()
 	second.Leave()
 	require.Empty(t, a.mu.shares)
+}
+
+func TestARequestEntersOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {
+	for _, c := range []struct {
+		others, own int
+		enters      bool
+	}{{63, 0, true}, {64, 0, false}, {0, 55, true}, {0, 56, false}, {60, 1, true}, {61, 1, false}} {
+		a := newAdmission()
+		a.resize(64, 0)
+		for i := range c.own + c.others {
+			caller := "own"
+			if i >= c.own {
+				caller = strings.Repeat("x", i+1)
+			}
+			_, ok := a.Enter(caller)
+			require.True(t, ok)
+		}
+		_, ok := a.Enter("own")
+		require.Equal(t, c.enters, ok, "%+v", c)
+	}
+}
+
+func TestABodyGrowsOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {
+	const limit, reserve = 32 << 20, 1 << 20
+	for _, c := range []struct{ others, own, most int64 }{
+		{limit - 10, 0, 10},
+		{limit - reserve, 0, smallBody},
+		{1, 0, limit - reserve - 1},
+		{0, 1, limit/8*7 - 1},
+		{limit - reserve, 1, smallBody - 1},
+	} {
+		a := newAdmission()
+		a.resize(100, limit)
+		others, _ := a.Enter("other")
+		own, _ := a.Enter("own")
+		r, _ := a.Enter("own")
+		require.True(t, others.Resize(c.others) && own.Resize(c.own))
+		require.False(t, r.Resize(c.most+1), "%+v", c)
+		require.True(t, r.Resize(c.most), "%+v", c)
+
+		r.Leave()
+		r, _ = a.Enter("own")
+		require.True(t, r.Resize(c.most), "a request that has left takes no room: %+v", c)
+		a.resize(100, 1)
+		require.True(t, r.Resize(c.most) && r.Resize(c.most-1), "a lower limit lets a body stay and shrink")
+	}
+}
+
+func TestEventsOfAPaddedBodyDoNotPointIntoTheBufferThatIsGivenBack(t *testing.T) {
+	a := newAdmission()
+	a.resize(10, 64<<20)
+	r, _ := a.Enter("eve")
+	defer r.Leave()
+	buffer, err := r.Body(t.Context(), nil).Grow(nil, 1<<20)
+	require.NoError(t, err)
+	buffer = append(buffer, "ab"...)
+	events := []event.Event{{Data: buffer[:1]}, {Data: buffer[1:]}}
+	charged, ok := r.Keep(t.Context(), events)
+	require.True(t, ok)
+	copy(buffer, "xx") // as the next request would
+	require.Equal(t, "ab", string(events[0].Data)+string(events[1].Data))
+	require.Greater(t, charged, int64(1<<20/8), "the padding counts for the quota")
+	_, counted := a.Load()
+	require.Equal(t, bytesOf(events), counted)
 }

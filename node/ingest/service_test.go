@@ -45,12 +45,24 @@ func TestAcceptChecksEventsAgainAfterTheSpecHasChanged(t *testing.T) {
 
 // The parser gave the events their ids under the old spec, so only the producer can start again.
 func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
-	s, bed, old := newService(t)
-	derived := orders
-	derived.IDFrom = []string{"/id"}
-	bed.Put(derived)
-	_, err := s.Accept(t.Context(), old, nil, oneEvent)
-	require.Equal(t, SpecChanged, ReasonOf(err), err)
+	for _, c := range []struct {
+		before, after []string
+		refused       bool
+	}{{nil, []string{"/id"}, true}, {[]string{"/id"}, nil, true}, {[]string{"/id"}, []string{"/other"}, false}} {
+		s, bed, _ := newService(t)
+		changed := orders
+		changed.IDFrom = c.before
+		old := bed.Put(changed)
+		changed.IDFrom = c.after
+		bed.Put(changed)
+
+		_, err := s.Accept(t.Context(), old, nil, oneEvent)
+		if c.refused {
+			require.Equal(t, SpecChanged, ReasonOf(err), "%+v: %v", c, err)
+		}
+		now, _ := bed.Machine.Channel(orders.Name)
+		require.Equal(t, c.refused, now.Accepted == 0, "%+v: %v", c, err)
+	}
 }
 
 func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {

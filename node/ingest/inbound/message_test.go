@@ -36,6 +36,7 @@ func TestAnEventHasItsSendersIDAndTypeAndTheRawBody(t *testing.T) {
 		{spec.SchemeStripe, request(`{"id": "i", "type": "t"}`)},
 		{spec.SchemeSlack, request(`{"event_id": "i", "type": "outer", "event": {"type": "t"}}`)},
 		{spec.SchemeSlack, request(`trigger_id=i&command=t`)},
+		{spec.SchemeSlack, request(`{"trigger_id": "other", "event_id": "i", "type": "t", "command": "other"}`)},
 		{spec.SchemeStandard, request(`{"type": "t"}`, "Webhook-Id", "i")},
 		{spec.SchemeStandard, request(`{"type": "t"}`, "Svix-Id", "i")},
 	} {
@@ -103,6 +104,11 @@ func TestTheUnsignedContentTypeCannotHideTheFieldsOfABody(t *testing.T) {
 		{plain, "{}", "application/vnd.api+json", "application/vnd.api+json"},
 		{plain, "{not json", text, text},
 		{slack, "{not json", text, text},
+		{plain, "\t\r\n[]", "", json},
+		{plain, "{}", multipart, json},
+		{plain, "--bb\r\n--b\r\nrest", multipart, "application/octet-stream"},
+		{byField, "a%5B0%5D.b-c[d]=1", multipart, payload.Form},
+		{byField, "some words=1", text, text},
 		{plain, "12", text, text},
 		{plain, "id=1", text, text},
 		{plain, "payload=1", text, payload.Form},
@@ -125,6 +131,9 @@ func TestOnlySlackTestsItsURL(t *testing.T) {
 	}{
 		{spec.SchemeSlack, `{"type": "url_verification", "challenge": "c"}`, "c", true},
 		{spec.SchemeSlack, `ssl_check=1`, "", true},
+		{spec.SchemeSlack, `ssl_check=0&command=c`, "", false},
+		{spec.SchemeSlack, `{"type": "event_callback", "event": {"type": "url_verification"}}`, "", false},
+		{spec.SchemeGitHub, `{"ssl_check": "1"}`, "", false},
 		{spec.SchemeSlack, `{"type": "event_callback", "challenge": "c"}`, "", false},
 		{spec.SchemeStripe, `{"type": "url_verification", "challenge": "c"}`, "", false},
 	} {

@@ -129,6 +129,50 @@ func TestTheSignedTextMustDetermineTheID(t *testing.T) {
 	require.ErrorContains(t, verify("m.1"), "dot")
 }
 
+func TestAnAttackerCannotMoveTheStartOfASignedBodyIntoTheID(t *testing.T) {
+	const at = "1700000000"
+	signature := "v1," + inBase64(mac(sha256.New, "m1."+at+".start."+at+".rest"))
+	for _, id := range []string{"Webhook-Id", "Svix-Id"} {
+		for _, prefix := range []string{"Webhook-", "Svix-"} {
+			verify := func(value, body string) error {
+				r := request(body, id, value, prefix+"Timestamp", at, prefix+"Signature", signature)
+				return r.Verify(&spec.Inbound{Scheme: spec.SchemeStandard}, keys("key"))
+			}
+			require.NoError(t, verify("m1", "start."+at+".rest"))
+			require.ErrorContains(t, verify("m1."+at+".start", "rest"), "dot", id)
+		}
+	}
+}
+
+func TestAReplayCannotBringAFreshTimestampBesideTheSignedOne(t *testing.T) {
+	const old, fresh = "1600000000", "1700000000"
+	stripe := ",v1=" + inHex(mac(sha256.New, old+".body"))
+	for _, c := range []struct {
+		sender string
+		header []string
+	}{
+		{"stripe", []string{"Stripe-Signature", "t=" + old + ",t=" + fresh + stripe}},
+		{"stripe", []string{"Stripe-Signature", "t=" + fresh + ",t=" + old + stripe}},
+		{"svix", append(standardHeaders("Svix-", "m1", old), "Webhook-Timestamp", fresh)},
+		{"standard", append(standardHeaders("Webhook-", "m1", old), "Svix-Timestamp", fresh)},
+		{"slack", append(senders["slack"].sign(old), "X-Slack-Request-Timestamp", fresh)},
+	} {
+		require.Error(t, request("body", c.header...).Verify(new(senders[c.sender].spec), keys("key")), c.header)
+	}
+}
+
+func TestOnlyAWholeSignatureInItsOneSpellingPasses(t *testing.T) {
+	sum := mac(sha256.New, "body")
+	lastBit := append([]byte{}, sum...)
+	lastBit[len(sum)-1] ^= 1
+	for _, text := range []string{"sha256=", "sha256=" + inHex(sum[:31]), "sha256=" + inHex(sum) + "00", "sha256=" + inHex(lastBit), inHex(sum)} {
+		require.Error(t, request("body", "X-Hub-Signature-256", text).Verify(&spec.Inbound{Scheme: spec.SchemeGitHub}, keys("key")), text)
+	}
+	spare := []byte(inBase64(sum))
+	spare[len(spare)-2]++ // these bits encode nothing
+	require.Error(t, request("body", "X-Shopify-Hmac-Sha256", string(spare)).Verify(&spec.Inbound{Scheme: spec.SchemeShopify}, keys("key")))
+}
+
 func TestOnlyStandardWebhooksDecodeTheirSecretAndNoKeyIsEmpty(t *testing.T) {
 	for _, c := range []struct{ scheme, secret, key string }{
 		{spec.SchemeStandard, "whsec_a2V5", "key"}, {spec.SchemeStandard, "a2V5", "key"}, {spec.SchemeStripe, "whsec_a2V5", "whsec_a2V5"},

@@ -1,6 +1,7 @@
 package intake
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -90,4 +91,103 @@ func TestAnUnusableRecordIsPoisonWithItsRawBytes(t *testing.T) {
 func TestPlainChannelsAreCheckedWithoutAllocations(t *testing.T) {
 	c, events := new(Checker), []event.Event{record(`{}`)}
 	require.Zero(t, testing.AllocsPerRun(10, func() { _, _, _ = c.Check(t.Context(), fsm.ChannelInfo{}, events, FollowSpec) }))
+}
+
+func TestAProducersInvalidEventIsRefusedOrKeptAsItsChannelSays(t *testing.T) {
+	const valid, kept = "", "kept"
+	serverID := func(e *event.Event) { e.ServerID = true }
+	otherType := func(e *event.Event) { e.Type = "t2" }
+	newSchema := func(e *event.Event) { e.DataSchema = "urn:v:3" }
+	noFields := func(e *event.Event) { e.ServerID, e.DataContentType, e.DataKind = true, "image/png", event.DataBinary }
+	types, idFrom := []string{"t"}, []string{"/id"}
+	schemas := map[string]spec.RawJSON{"urn:v:1": spec.RawJSON(`{}`), "urn:v:2": spec.RawJSON(`{"type":"array"}`)}
+	for name, c := range map[string]struct {
+		spec  spec.Channel
+		spoil func(*event.Event)
+		want  string // or the field of the refusal
+	}{
+		"another type":                {spec.Channel{Types: types}, otherType, "type"},
+		"another type, poison":        {spec.Channel{Types: types, OnInvalid: "poison"}, otherType, kept},
+		"another type, exactly once":  {spec.Channel{Types: types, OnInvalid: "poison", Semantics: spec.ExactlyOnce}, otherType, kept},
+		"no id":                       {spec.Channel{Semantics: spec.AtLeastOnce}, serverID, valid},
+		"no id, at most once":         {spec.Channel{Semantics: spec.AtMostOnce}, serverID, valid},
+		"no id, exactly once":         {spec.Channel{OnInvalid: "poison", Semantics: spec.ExactlyOnce}, serverID, "id"},
+		"no id to derive":             {spec.Channel{IDFrom: idFrom}, serverID, "id"},
+		"no id to derive, poison":     {spec.Channel{IDFrom: idFrom, OnInvalid: "poison"}, serverID, kept},
+		"none to derive exactly once": {spec.Channel{IDFrom: idFrom, OnInvalid: "poison", Semantics: spec.ExactlyOnce}, serverID, "id"},
+		"no fields for an id":         {spec.Channel{IDFrom: idFrom}, noFields, "data"},
+		"no fields, exactly once":     {spec.Channel{IDFrom: idFrom, OnInvalid: "poison", Semantics: spec.ExactlyOnce}, noFields, "id"},
+		"no fields for a schema":      {spec.Channel{Schema: spec.RawJSON(`{}`)}, noFields, "data"},
+		"an unknown schema":           {spec.Channel{Schemas: schemas}, newSchema, kept},
+		"an unknown schema and type":  {spec.Channel{Schemas: schemas, Types: types}, func(e *event.Event) { newSchema(e); otherType(e) }, "type"},
+		"an unknown schema and no id": {spec.Channel{Schemas: schemas, Semantics: spec.ExactlyOnce}, func(e *event.Event) { newSchema(e); serverID(e) }, "id"},
+		"its own schema":              {spec.Channel{Schemas: schemas}, func(e *event.Event) { e.DataSchema = "urn:v:1" }, valid},
+		"against its own schema":      {spec.Channel{Schemas: schemas}, func(e *event.Event) { e.DataSchema = "urn:v:2" }, "data"},
+		"against the unnamed schema":  {spec.Channel{Schemas: schemas, Schema: spec.RawJSON(`{"type":"object"}`)}, func(e *event.Event) { e.Data = []byte("1") }, "data"},
+		"no key":                      {spec.Channel{Order: spec.OrderKey, OnMissingKey: spec.MissingKeyReject}, func(e *event.Event) { e.Subject = "" }, "key"},
+		"no key to derive, unordered": {spec.Channel{Order: spec.OrderKey, OnMissingKey: spec.MissingKeyUnordered, KeyFrom: idFrom}, serverID, valid},
+	} {
+		good := record(`{}`)
+		good.Subject = "s"
+		events := []event.Event{good, good, good, good}
+		c.spoil(&events[1])
+		c.spoil(&events[3])
+		checked, poison, err := new(Checker).Check(t.Context(), fsm.ChannelInfo{Spec: c.spec}, events, FollowSpec)
+		switch c.want {
+		case valid:
+			require.Equal(t, []any{events, []bool(nil), nil}, []any{checked, poison, err}, name)
+		case kept:
+			require.Equal(t, []any{events, []bool{false, true, false, true}, nil}, []any{checked, poison, err}, name)
+		default:
+			require.ErrorContains(t, err, "event 1: "+c.want+": ", name)
+		}
+	}
+}
+
+func TestIDFromReplacesOnlyTheServersIDsAlsoOfPoison(t *testing.T) {
+	ch := fsm.ChannelInfo{Spec: spec.Channel{Semantics: spec.ExactlyOnce, OnInvalid: "poison", IDFrom: []string{"/id"}, Types: []string{"t"}}}
+	own := record(`{"id":"x"}`)
+	made := own
+	made.ServerID = true
+	invalid := made
+	invalid.Type = "other"
+	events := []event.Event{own, made, invalid}
+	checked, poison, err := new(Checker).Check(t.Context(), ch, events, FollowSpec)
+	require.NoError(t, err)
+	require.Equal(t, []bool{false, false, true}, poison)
+	require.Equal(t, []event.Event{own, made, invalid}, events, "a check under a newer spec must not see these ids")
+	require.Equal(t, own, checked[0])
+	id, err := spec.DeriveID(map[string]any{"id": "x"}, ch.Spec.IDFrom)
+	require.NoError(t, err)
+	for _, e := range checked[1:] {
+		require.Equal(t, []any{id, false}, []any{e.ID, e.ServerID})
+	}
+}
+
+func TestEachVersionOfEachChannelIsCheckedByItsOwnSchema(t *testing.T) {
+	var c Checker
+	for _, step := range []struct {
+		index, version uint64
+		kind           string
+	}{{1, 5, "array"}, {2, 5, "object"}, {1, 6, "object"}, {1, 5, "array"}} {
+		ch := fsm.ChannelInfo{Index: step.index, Version: step.version, Spec: spec.Channel{Schema: spec.RawJSON(`{"type":"` + step.kind + `"}`)}}
+		_, _, err := c.Check(t.Context(), ch, []event.Event{record(`{}`)}, FollowSpec)
+		require.Equal(t, step.kind == "object", err == nil, "%+v: %v", step, err)
+	}
+}
+
+func TestAnEventThatCannotBeCheckedIsNeitherValidNorPoison(t *testing.T) {
+	events, broken := []event.Event{record(`{}`)}, spec.RawJSON(`{"type":7}`)
+	for _, c := range []spec.Channel{{Schema: broken}, {Schema: spec.RawJSON(`{}`), Schemas: map[string]spec.RawJSON{"urn:v:1": broken}}} {
+		_, _, err := new(Checker).Check(t.Context(), fsm.ChannelInfo{Spec: c}, events, KeepInvalid)
+		require.ErrorIs(t, err, ErrSchema)
+		_, err = new(Checker).Cause(t.Context(), fsm.ChannelInfo{Spec: c}, events[0])
+		require.ErrorIs(t, err, ErrSchema)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, c := range []spec.Channel{{}, {Schema: spec.RawJSON(`{}`)}} {
+		_, _, err := new(Checker).Check(ended, fsm.ChannelInfo{Spec: c}, events, KeepInvalid)
+		require.Error(t, err)
+	}
 }

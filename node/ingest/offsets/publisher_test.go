@@ -242,3 +242,103 @@ func TestATakeOverKeepsOffsetsUntilTheirChannelExists(t *testing.T) {
 		require.Equal(t, Writer{2, "b"}, table.items[keyOf("p")].Writer)
 	})
 }
+
+func TestEveryPartOfAnOffsetIsPublishedAndCompared(t *testing.T) {
+	for _, offset := range []event.SourceOffset{{Position: 1, Record: 1}, {Position: 1, Closed: true}} {
+		published(t, func(t *testing.T, table *memoryTable, l *leader) {
+			l.apply(11, at{"p": 1}).view.Offsets[0].Offset = offset
+			l.run(1)
+			require.Equal(t, Item{Key: keyOf("p"), Writer: Writer{1, "a"}, Index: 11, Offset: offset}, table.items[keyOf("p")])
+			require.ErrorContains(t, lead(table, "a").apply(11, at{"p": 1}).run(1).failure, "another value")
+		})
+	}
+	published(t, func(t *testing.T, table *memoryTable, l *leader) {
+		l.apply(11, at{"p": 1}).run(1)
+		require.ErrorContains(t, lead(table, "a").apply(11, at{"p": 1, "q": 0}).run(1).failure, "another value", "a tombstone is no offset")
+	})
+}
+
+func TestARecreatedChannelWithAsManyEditsIsPublished(t *testing.T) {
+	published(t, func(t *testing.T, table *memoryTable, l *leader) {
+		l.apply(11, at{"p": 7}).view.Version = fsm.OffsetsVersion{ChannelIndex: 11, Edits: 10}
+		l.run(1)
+		require.Equal(t, at{"p": 7}, table.positions())
+	})
+}
+
+func TestAnOffsetThatReturnsIsWrittenAgain(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		published(t, func(t *testing.T, table *memoryTable, l *leader) {
+			table.loseAnswer = lost
+			l.apply(11, at{"p": 1}).run(1)
+			table.loseAnswer = false
+			l.apply(12, at{"p": 1, "q": 1}).run(1)
+			require.Equal(t, at{"p": 1, "q": 1}, table.positions())
+			l.apply(13, at{"p": 1}).run(1)
+			lead(table, "a").apply(14, at{"p": 1, "q": 0}).run(1)
+			require.Equal(t, at{"p": 1, "q": 0}, table.positions())
+		})
+	}
+}
+
+func TestALeaderRepeatsAFailedWriteOfTheProgressAlone(t *testing.T) {
+	published(t, func(t *testing.T, table *memoryTable, l *leader) {
+		table.limit = table.puts + 1
+		require.Error(t, l.apply(11, at{"p": 2, "q": 1}).run(1).failure)
+		table.limit = 0
+		l.run(1)
+		require.EqualValues(t, 11, table.items[Through].Index)
+	})
+}
+
+func TestOnlyAClusterRecoveredFromTheOwnerTakesTheTableByItself(t *testing.T) {
+	for from, want := range map[string]at{"a": {"p": 5}, "c": {"p": 1, "q": 1}} {
+		for _, withProgress := range []bool{true, false} {
+			published(t, func(t *testing.T, table *memoryTable, _ *leader) {
+				if !withProgress {
+					delete(table.items, Through)
+				}
+				l := lead(table, "b").apply(20, at{"p": 5})
+				l.status.Supersedes = []string{"older", from}
+				require.Equal(t, from != "a", errors.Is(l.run(1).failure, errConflict))
+				require.Equal(t, want, table.positions())
+			})
+		}
+	}
+}
+
+func TestALeaderThatFindsAnotherWriterInOneItemStops(t *testing.T) {
+	for _, writer := range []Writer{{1, "b"}, {2, "a"}} {
+		published(t, func(t *testing.T, table *memoryTable, l *leader) {
+			table.items[keyOf("p")] = Item{Key: keyOf("p"), Writer: writer, Index: 11, Offset: event.SourceOffset{Position: 2}}
+			require.ErrorIs(t, l.apply(11, at{"p": 2, "q": 1}).run(1).failure, errConflict)
+			require.EqualValues(t, 10, table.items[Through].Index)
+		})
+	}
+}
+
+func TestAnOperatorLearnsWhetherTheLeaderHasPublished(t *testing.T) {
+	published(t, func(t *testing.T, table *memoryTable, l *leader) {
+		publish := func(req Request) (Result, error) {
+			ctx, cancel := context.WithCancel(t.Context())
+			var running sync.WaitGroup
+			defer running.Wait()
+			defer cancel()
+			running.Go(func() { l.Run(ctx) })
+			return l.Publish(ctx, req)
+		}
+		l.apply(11, at{"p": 1, "q": 1})
+		got, err := publish(Request{All: true})
+		require.NoError(t, err)
+		require.Equal(t, Result{Generation: 1, Through: 11}, got)
+		require.EqualValues(t, 11, table.items[keyOf("p")].Index)
+
+		table.limit = table.puts
+		_, err = publish(Request{})
+		require.ErrorContains(t, err, "throttled")
+		table.limit, l.follows = 0, true
+		_, err = publish(Request{TakeOver: true})
+		require.ErrorContains(t, err, "the leader has changed")
+		require.EqualValues(t, 1, table.items[Through].Writer.Generation)
+	})
+}

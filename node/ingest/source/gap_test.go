@@ -1,6 +1,8 @@
 package source
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -103,6 +105,36 @@ func TestAGapSurvivesAChangedSpec(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.Commit(command.Feature{Level: 5})
 		r.at("open", 1, func() error { r.repoint(); return gap() })
+		r.run(time.Minute)
+		require.True(r.t, r.info().Gap.Open)
+	})
+}
+
+func TestAGapIsRecordedAfterAnOutageAndWhileItsSourceStops(t *testing.T) {
+	for _, stop := range []time.Duration{time.Minute, time.Second / 4} {
+		withRig(t, func(r *rig) {
+			r.Commit(command.Feature{Level: 5})
+			var proposals atomic.Int64
+			r.BeforePropose = func(ctx context.Context, _ []byte) error {
+				if time.Sleep(time.Second / 2); stop == time.Minute && proposals.Add(1) < 3 {
+					return broken()
+				}
+				return ctx.Err()
+			}
+			r.at("open", 1, gap)
+			r.run(stop)
+			require.True(r.t, r.info().Gap.Open, stop)
+			require.Equal(r.t, 1, r.calls["open"])
+		})
+	}
+}
+
+func TestAGapWithALongTextIsRecorded(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.Commit(command.Feature{Level: 5})
+		r.at("open", 1, func() error {
+			return foreign.Stored(bytes.Repeat([]byte("x"), command.MaxGapBytes+1)).Quote(plugin.Gap(broken()))
+		})
 		r.run(time.Minute)
 		require.True(r.t, r.info().Gap.Open)
 	})

@@ -265,3 +265,119 @@ func TestARecordKeepsItsAttributesOrBecomesPoisonWithItsReason(t *testing.T) {
 	require.Equal(t, []string{"1#1", "1#2"}, []string{b.overflow[0].ID, b.events[0].ID})
 	require.Contains(t, reason, "part 2 of 2")
 }
+
+func TestEveryAttributeOfARecordReachesItsEvent(t *testing.T) {
+	limits := event.Limits{}.WithDefaults()
+	for _, c := range []struct {
+		kind           pluginv1.DataKind
+		declared, want string
+	}{
+		{pluginv1.DataKind_DATA_KIND_JSON, "", "application/json"},
+		{pluginv1.DataKind_DATA_KIND_TEXT, "", "text/plain"},
+		{pluginv1.DataKind_DATA_KIND_TEXT, "text/csv", "text/csv"},
+	} {
+		const at = "2026-01-02T03:04:05Z"
+		b, err := newBatch(readRequest(limits), batchOf(&pluginv1.Event{
+			Id: "1", Source: "/s", Type: "t", Subject: "sub", Time: at, DataSchema: "urn:v:1", DataContentType: c.declared, Data: []byte("7"), DataKind: c.kind,
+			Extensions: []*pluginv1.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
+		}), limits)
+		require.NoError(t, err)
+		require.Equal(t, []event.Event{{
+			ID: "1", Source: "/s", Type: "t", Subject: "sub", Time: at, DataSchema: "urn:v:1", DataContentType: c.want, Data: []byte("7"),
+			DataKind: event.DataKind(c.kind), Extensions: []event.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
+		}}, b.events)
+	}
+}
+
+func TestALargeRecordIsKeptWholeBetweenItsNeighboursEvenAsPoison(t *testing.T) {
+	limits := event.Limits{}.WithDefaults()
+	answer := batchOf(&pluginv1.Event{Id: "a"}, &pluginv1.Event{Id: "b", Data: make([]byte, recordBytes+1)}, &pluginv1.Event{Id: "c"})
+	answer.Records[1].Poison = "no schema"
+	b, err := newBatch(readRequest(limits), answer, limits)
+	require.NoError(t, err)
+	sizes := map[string]int{}
+	for _, e := range append(b.overflow, b.events...) {
+		sizes[e.ID] = len(e.Data)
+	}
+	require.Equal(t, map[string]int{"a": 0, "b#1": recordBytes, "b#2": 1, "c": 0}, sizes)
+}
+
+func TestAPluginGetsBackEveryPartOfItsPlace(t *testing.T) {
+	withRig(t, func(r *rig) {
+		offsets := []*pluginv1.Offset{{Partition: "q", Position: 5, Record: 2, Closed: true}}
+		s := r.play(&pluginv1.SourceBatch{Offsets: offsets}, &pluginv1.SourceBatch{Checkpoint: []byte("c")}, &pluginv1.SourceBatch{Receipt: []byte("r")})
+		r.run(time.Second)
+		r.run(time.Second)
+		require.Len(r.t, s.acked, 3)
+		require.Equal(r.t, "c", string(s.opened[1].Checkpoint))
+		for _, got := range []*pluginv1.Offset{s.acked[0].Offsets[0], s.opened[1].Offsets[0]} {
+			require.Equal(r.t, []any{"q", uint64(5), uint64(2), true}, []any{got.Partition, got.Position, got.Record, got.Closed})
+		}
+	})
+}
+
+func TestABatchThatDidNotCommitIsNotAcknowledged(t *testing.T) {
+	for name, fault := range map[string]func(*rig) error{
+		"the source stops": func(*rig) error { return broken() },
+		"it has moved":     func(r *rig) error { r.move("n2"); return nil },
+		"it was removed":   func(r *rig) error { r.put(); return nil },
+		"a late batch of an earlier process came first": func(r *rig) error {
+			late := command.SourceRequest{Source: r.info().Index, Epoch: r.info().Epoch, After: r.info().LastRequest, ID: 7}
+			late.Body = r.Request("c").Body
+			r.Commit(late)
+			return nil
+		},
+	} {
+		withRig(t, func(r *rig) {
+			s := r.play(record("a"), record("b"))
+			r.at("propose", -1, func() error { return fault(r) })
+			r.run(time.Minute)
+			require.Empty(r.t, s.acked, name)
+			require.Zero(r.t, r.info().Accepted, name)
+		})
+	}
+}
+
+func TestANewProcessStartsOnlyAfterTheNodeHasCaughtUpAgain(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.at("open", 1, func() error { r.ReadIndexError = broken(); return broken() })
+		r.run(time.Minute)
+		require.Equal(r.t, 1, r.calls["open"])
+	})
+}
+
+func TestARemovedSourceDoesNotKeepAnotherFromItsCleanup(t *testing.T) {
+	withRig(t, func(r *rig) {
+		c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone}
+		slot := spec.Plugin{Name: "p", Config: spec.RawJSON(`{"slot":"a"}`)}
+		c.Sources = []spec.Source{{Name: "in", Plugin: slot}, {Name: "twin", Plugin: slot}}
+		r.Put(c)
+		r.put()
+		r.run(time.Minute)
+		require.Equal(r.t, 1, r.calls["cleanup"])
+	})
+}
+
+func TestASourceOfAnotherChannelKeepsItsSlot(t *testing.T) {
+	for _, other := range []string{`{"slot":"a"}`, `{"slot":"a","x":1}`} {
+		withRig(t, func(r *rig) {
+			for _, c := range [][2]string{{"c", `{"slot":"a"}`}, {"d", other}} {
+				source := spec.Source{Name: "in", Plugin: spec.Plugin{Name: "p", Config: spec.RawJSON(c[1])}}
+				r.Put(spec.Channel{Name: c[0], Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{source}})
+			}
+			r.put()
+			require.Empty(r.t, r.run(time.Minute))
+			require.Zero(r.t, r.calls["cleanup"])
+		})
+	}
+}
+
+func TestALateOwnerStillCleansUp(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.put()
+		r.Advance(2 * cleanupFor)
+		r.at("cleanup", 2, broken)
+		require.Empty(r.t, r.run(time.Minute))
+		require.Equal(r.t, []int{3, 0}, []int{r.calls["cleanup"], r.service.mu.abandoned})
+	})
+}

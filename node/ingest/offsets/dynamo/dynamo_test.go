@@ -130,3 +130,33 @@ func FuzzAnyNameMakesAValidKey(f *testing.F) {
 		require.Equal(t, item, got)
 	})
 }
+
+func TestOnlyATombstoneExpiresAndItIsNotReadAsAnOffset(t *testing.T) {
+	now, live := time.Unix(1_700_000_000, 0), itemOf("c", 1, 2, 3)
+	tombstone, progress := live, live
+	tombstone.Offset, tombstone.Removed = event.SourceOffset{}, true
+	progress.Offset, progress.Key = event.SourceOffset{}, offsets.Through
+	for item, expires := range map[offsets.Item]string{live: "", progress: "", tombstone: "1700604800"} {
+		a := encode("prod", item, now)
+		require.Equal(t, expires, scalar(a["expires_at"]))
+		got, err := decode(a)
+		require.NoError(t, err)
+		require.Equal(t, item, got)
+	}
+}
+
+func TestLongNamesThatDifferOnlyAtTheirEndAreTwoItems(t *testing.T) {
+	a, b := itemOf("c", 1, 2, 3), itemOf("c", 1, 2, 3)
+	a.Key.Source, b.Key.Source = strings.Repeat("#", maxSortKey), strings.Repeat("#", maxSortKey)
+	b.Key.Partition += "x"
+	require.NotEqual(t, encode("prod", a, time.Time{})["sk"], encode("prod", b, time.Time{})["sk"])
+}
+
+func TestAnItemWithAnyDamagedPartIsRefused(t *testing.T) {
+	for _, name := range []string{"pk", "sk", "generation", "commit_index", "stamp", "payload"} {
+		a := encode("prod", itemOf("c", 1, 2, 3), time.Time{})
+		a[name] = text("x")
+		_, err := decode(a)
+		require.ErrorContains(t, err, "malformed", name)
+	}
+}
