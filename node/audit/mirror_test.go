@@ -1,12 +1,16 @@
 package audit
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -88,4 +92,65 @@ func TestMirrorRetriesTheRecordsOfAFailedWrite(t *testing.T) {
 		}
 	}
 	require.Equal(t, map[string]int{"01": 1, "01success": 1, "02": 1, "03": 1}, seen)
+}
+
+func intent(n byte) command.Command {
+	return command.AuditIntent{ID: [16]byte{n}, Actor: "a", Action: "b"}
+}
+
+func outcome(n byte) command.Command {
+	return command.AuditOutcome{ID: [16]byte{n}, Result: fsm.AuditSuccess}
+}
+
+// recordsIn returns the number and the result of each line that can be read.
+func recordsIn(lines []byte) (all []string) {
+	for line := range strings.Lines(string(lines)) {
+		var a apitype.AuditRecord
+		if json.Unmarshal([]byte(line), &a) == nil {
+			all = append(all, fmt.Sprint(a.Seq, a.Result))
+		}
+	}
+	return all
+}
+
+func mirrorOf(b *testbed.Bed, path string) *Mirror {
+	return &Mirror{FS: vfs.OS, Path: path, Machine: b.Machine, Logger: slog.New(slog.DiscardHandler)}
+}
+
+func recordsOf(t *testing.T, path string) []string {
+	lines, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return recordsIn(lines)
+}
+
+func TestTheMirrorRepeatsNothingAfterALateOutcomeWithOrWithoutRestarts(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		b, path := testbed.New(t), filepath.Join(t.TempDir(), "audit.jsonl")
+		m := mirrorOf(b, path)
+		for _, step := range []command.Command{intent(1), intent(2), outcome(1), intent(3), outcome(2), outcome(3)} {
+			b.Commit(step)
+			require.NoError(t, m.copy())
+			if restart {
+				m = mirrorOf(b, path)
+			}
+		}
+		require.Equal(t, []string{"1", "2", "1success", "3", "2success", "3success"}, recordsOf(t, path))
+	}
+}
+
+func TestAStoppingMirrorCopiesAllThatIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, path := testbed.New(t), filepath.Join(t.TempDir(), "audit.jsonl")
+		ctx, cancel := context.WithCancel(t.Context())
+		go mirrorOf(b, path).Run(ctx)
+		synctest.Wait()
+		b.Commit(intent(1))
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.Equal(t, []string{"1"}, recordsOf(t, path))
+		write(b, 2*mirrorPage+1, "ada", "dlq.replay", fsm.AuditSuccess)
+		cancel()
+		synctest.Wait()
+		require.Len(t, recordsOf(t, path), 1+2*(2*mirrorPage+1))
+	})
 }

@@ -1,0 +1,178 @@
+package audit
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/cluster"
+	"penstock/cluster/peer"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/internal/testbed"
+)
+
+func newest(b *testbed.Bed) apitype.AuditRecord {
+	return RecordOf(b.Machine.Audit(fsm.AuditQuery{Newest: true})[0])
+}
+
+func TestAnActIsOnRecordInFullBeforeItStarts(t *testing.T) {
+	for _, action := range []string{ChannelPut, ConnectorCheck, "dlq.replay"} {
+		b := testbed.New(t)
+		act := Act{Actor: "ada", Action: action, Reason: "why", RequestID: "r1", Targets: []string{"a", "b"}}
+		if action != "dlq.replay" {
+			act.Targets, act.Changes = []string{"a"}, []string{"x" + strings.Repeat("é", 2*pieceBytes), "last"}
+		}
+		var want apitype.AuditRecord
+		require.NoError(t, newTrail(b).Do(t.Context(), act, func(id [16]byte) (string, string) {
+			want = apitype.AuditRecord{
+				Seq: 1, ID: hex.EncodeToString(id[:]), At: apitype.Timestamp(b.Now().UnixNano()), Open: true,
+				Actor: "ada", Action: action, Reason: "why", RequestID: "r1", IDs: act.Targets, Changes: act.Changes,
+			}
+			require.Equal(t, want, newest(b))
+			return fsm.AuditFailure, "detail"
+		}))
+		want.Open, want.Result, want.Detail, want.ClosedAt = false, fsm.AuditFailure, "detail", apitype.Timestamp(b.Now().UnixNano())
+		require.Equal(t, want, newest(b))
+		require.False(t, slices.ContainsFunc(act.stored(), func(piece string) bool { return !utf8.ValidString(piece) }))
+	}
+}
+
+func TestChangesAreKeptWholeOrRefused(t *testing.T) {
+	for _, size := range []int{1, maxChangeBytes - 1} {
+		b, act := testbed.New(t), Act{Actor: "ada", Action: ChannelPut, Targets: []string{"a"}, Changes: []string{strings.Repeat("x", size)}}
+		require.NoError(t, act.CheckChanges())
+		require.NoError(t, newTrail(b).Do(t.Context(), act, succeed))
+		require.True(t, slices.Equal(act.Changes, newest(b).Changes))
+	}
+	require.Error(t, Act{Changes: []string{strings.Repeat("x", maxChangeBytes-1), ""}}.CheckChanges())
+}
+
+func TestNoActStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
+	lost := &cluster.ProposeError{Outcome: cluster.Unknown}
+	for name, prepare := range map[string]func(*testbed.Bed){
+		"the answer is lost": func(b *testbed.Bed) { b.AfterPropose = func([]byte) error { return lost } },
+		"other nodes took the last room": func(b *testbed.Bed) {
+			b.BeforePropose = func(context.Context, []byte) error {
+				for i := range fsm.MaxOpenIntents {
+					b.Commit(command.AuditIntent{ID: [16]byte{1, byte(i), byte(i >> 8)}, Actor: "a", Action: "b"})
+				}
+				return nil
+			}
+		},
+	} {
+		b := testbed.New(t)
+		prepare(b)
+		require.ErrorIs(t, newTrail(b).Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, func([16]byte) (string, string) {
+			t.Error("the act has started")
+			return fsm.AuditSuccess, ""
+		}), ErrNoIntent, name)
+	}
+}
+
+func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
+	for outage, want := range map[time.Duration]string{0: fsm.AuditSuccess, outcomeWait - time.Second: fsm.AuditSuccess, time.Hour: ""} {
+		synctest.Test(t, func(t *testing.T) {
+			b, end := testbed.New(t), time.Now().Add(outage)
+			ctx, cancel := context.WithCancel(peer.WithGrant(t.Context(), []byte("revoked")))
+			defer cancel()
+			trail := newTrail(b)
+			require.NoError(t, trail.Do(ctx, Act{Actor: "ada", Action: "dlq.replay"}, func(id [16]byte) (string, string) {
+				cancel()
+				b.BeforePropose = func(ctx context.Context, _ []byte) error {
+					if time.Now().Before(end) || len(peer.GrantOf(ctx)) > 0 {
+						return errors.New("refused")
+					}
+					return ctx.Err()
+				}
+				return succeed(id)
+			}))
+			require.Equal(t, want, newest(b).Result)
+			trail.Reject(ctx, Act{Actor: "eve", Action: "dlq.replay"}, "forbidden")
+			require.Equal(t, want != "", newest(b).Result == fsm.AuditRejected)
+		})
+	}
+}
+
+func TestAnActThatPanicsIsRecordedAsUnknown(t *testing.T) {
+	b := testbed.New(t)
+	require.Panics(t, func() {
+		_ = newTrail(b).Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, func([16]byte) (string, string) { panic("bug") })
+	})
+	require.Equal(t, fsm.AuditUnknown, newest(b).Result)
+}
+
+func TestARefusedCallerCannotMakeItsRecordLarge(t *testing.T) {
+	b, act := testbed.New(t), largeAct("eve")
+	act.Reason, act.Changes = strings.Repeat("r", 5000), []string{"change"}
+	newTrail(b).Reject(t.Context(), act, "forbidden")
+	require.Equal(t, slices.Repeat([]string{strings.Repeat("x", 128)}, MaxTargets), newest(b).IDs)
+	require.Equal(t, largeAct("eve").Targets, act.Targets)
+}
+
+func TestOnlyTheActsOfAnAdminMayUseTheAdminsReserve(t *testing.T) {
+	for action, want := range map[string]bool{
+		"channel.delete": true, "connector.check": true, "offsets.publish": true, "cluster.remove": true,
+		"cluster.dedup": false, "dlq.replay": false, "emitter.pause": false, "source.skip": false, "job.start": false,
+	} {
+		require.Equal(t, want, byAdmin(&fsm.AuditRecord{Action: action}), action)
+		require.False(t, byAdmin(&fsm.AuditRecord{Action: action, Result: fsm.AuditRejected}), action)
+	}
+}
+
+func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
+	b := testbed.New(t)
+	trail := newTrail(b)
+	_, err := trail.commitIntent(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, "")
+	require.NoError(t, err)
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, succeed))
+	closed := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0].At
+	for _, c := range []struct {
+		age     time.Duration
+		records int64
+	}{{0, 2}, {day - 1, 2}, {day, 1}} {
+		acts, _ := trail.quota.countLocked(&fsm.AuditRecord{Actor: "ada", At: closed + int64(c.age)}, day)
+		require.Equal(t, []int64{c.records, c.records, 1}, []int64{acts.all.records, acts.own.records, acts.own.open}, c.age)
+	}
+}
+
+func TestLargeDropsTakeOnlyAQuarterOfTheRoom(t *testing.T) {
+	act := largeAct("node:n1")
+	act.Action = ActionDrop
+	require.InDelta(t, common.bytes/4/100_000, flood(t, act, newTrail(testbed.New(t))), 2)
+}
+
+func TestRefusalsOfOneKindHideNoneOfAnother(t *testing.T) {
+	r, now := newRefusals(), time.Unix(1e9, 0)
+	recorded := func(actor, action string) bool { ok, _ := r.record(actor, action, now); return ok }
+	for range refusalsAtOnce {
+		require.True(t, recorded("eve", "a"))
+	}
+	for _, apart := range []time.Duration{refusalsApart, 2 * refusalsApart} {
+		now = now.Add(apart - 1)
+		require.False(t, recorded("eve", "a"))
+		now = now.Add(1)
+		ok, skipped := r.record("eve", "a", now)
+		require.Equal(t, []any{true, 1}, []any{ok, skipped})
+	}
+	require.True(t, recorded("eve", "b"))
+	count := 0
+	for i := range maxRefusalKinds {
+		if recorded(fmt.Sprint(i), "a") {
+			count++
+		}
+	}
+	require.InDelta(t, 100, count, 5, "all kinds share one rate")
+	now = now.Add(refusalsApartMax)
+	require.True(t, recorded("new", "a"), "quiet kinds make room")
+}
