@@ -46,3 +46,18 @@ func TestSec03SixteenGreedyHoldersLeaveAThousandthForTheNext(t *testing.T) {
 		require.Greater(t, next[0], int64(limit/1000))
 	}
 }
+
+func TestEachPartOfTheReserveLetsAHolderKeepItsOwnAmount(t *testing.T) {
+	for _, c := range []struct{ reserve, free, most int64 }{
+		{0, limit/8 - 1, limit/8 - 1}, {0, limit / 16, limit / 16}, {0, limit/16 - 1, (limit/16 - 1) / 8},
+		{1600, 1599, 1599}, {1600, 800, 800}, {1600, 799, 99},
+	} {
+		const more = 10
+		u := Use{Limit: limit, Reserve: c.reserve, Used: limit - c.free - more, Own: c.most - more}
+		require.True(t, u.Fits(more), "%+v", c)
+		u.Own++
+		require.False(t, u.Fits(more), "%+v", c)
+	}
+	require.True(t, Use{Limit: limit, Reserve: 1600, Used: limit - 1601, Own: limit - 1601}.Fits(1), "the reserve is untouched")
+	require.False(t, Use{Limit: limit, Used: 1}.Fits(limit-1), "only the first taker may take all")
+}
