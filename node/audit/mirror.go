@@ -180,10 +180,16 @@ func (m *Mirror) resume() error {
 	}
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, 4<<20)
-	whole := true
+	whole := true // the last line has its line break
+	lines.Split(func(data []byte, atEOF bool) (n int, line []byte, err error) {
+		if n, line, err = bufio.ScanLines(data, atEOF); n > 0 {
+			whole = data[n-1] == '\n'
+		}
+		return n, line, err
+	})
 	for lines.Scan() {
 		var a apitype.AuditRecord
-		if whole = json.Unmarshal(lines.Bytes(), &a) == nil; !whole {
+		if json.Unmarshal(lines.Bytes(), &a) != nil {
 			continue
 		}
 		m.last = max(m.last, a.Seq)

@@ -154,3 +154,16 @@ func TestAStoppingMirrorCopiesAllThatIsLeft(t *testing.T) {
 		require.Len(t, recordsOf(t, path), 1+2*(2*mirrorPage+1))
 	})
 }
+
+func TestACrashJustBeforeTheEndOfALineSpoilsNoRecord(t *testing.T) {
+	b, path := testbed.New(t), filepath.Join(t.TempDir(), "audit.jsonl")
+	b.Commit(intent(1))
+	require.NoError(t, mirrorOf(b, path).copy())
+	info, err := os.Stat(path)
+	require.NoError(t, err)
+	require.NoError(t, os.Truncate(path, info.Size()-1))
+
+	b.Commit(intent(2))
+	require.NoError(t, mirrorOf(b, path).copy())
+	require.Equal(t, []string{"1", "2"}, recordsOf(t, path))
+}
