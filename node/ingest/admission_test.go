@@ -1,6 +1,7 @@
 package ingest
 
 import (
+	"io"
 	"strings"
 	"testing"
 
@@ -96,4 +97,32 @@ func TestEventsOfAPaddedBodyDoNotPointIntoTheBufferThatIsGivenBack(t *testing.T)
 	require.Greater(t, charged, int64(1<<20/8), "the padding counts for the quota")
 	_, counted := a.Load()
 	require.Equal(t, bytesOf(events), counted)
+}
+
+func TestACallerIsChargedForEveryByteThatItSent(t *testing.T) {
+	a := newAdmission()
+	a.resize(10, 1<<20)
+	r, _ := a.Enter("eve")
+	defer r.Leave()
+	_, err := io.ReadAll(r.Body(t.Context(), strings.NewReader(strings.Repeat(" ", 5000))))
+	require.NoError(t, err)
+	charged, _ := r.Keep(t.Context(), nil)
+	require.EqualValues(t, 5000, charged)
+}
+
+func TestAParserGetsNoBufferBeyondTheLimit(t *testing.T) {
+	a := newAdmission()
+	a.resize(10, 1000)
+	other, _ := a.Enter("other")
+	require.True(t, other.Resize(400))
+	r, _ := a.Enter("own")
+	require.False(t, a.Crowded())
+	body := r.Body(t.Context(), nil)
+	buffer, err := body.Grow(nil, 300)
+	require.NoError(t, err)
+	buffer, err = body.Grow(buffer, 600)
+	require.NoError(t, err, "the old buffer no longer counts")
+	_, err = body.Grow(buffer, 601)
+	require.ErrorIs(t, err, ErrNoRoom)
+	require.True(t, a.Crowded())
 }

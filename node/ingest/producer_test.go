@@ -188,3 +188,20 @@ func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRefused(t *testing
 	require.EqualValues(t, 2, result.Accepted)
 	require.EqualValues(t, 1, result.Poisoned)
 }
+
+func TestARequestThatCannotBeCheckedOrEncodedSaysWhyAndCommitsNothing(t *testing.T) {
+	s, bed, ch := newService(t)
+	before, broken := bed.Applied(), ch
+	broken.Spec.Schema = spec.RawJSON(`{"type":7}`)
+	_, err := s.Accept(t.Context(), broken, nil, oneEvent)
+	require.Equal(t, BadSchema, ReasonOf(err), err)
+	_, err = s.EncodeRecords(t.Context(), nil, broken, oneEvent)
+	require.Equal(t, BadSchema, ReasonOf(err), err)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err = s.Accept(ended, ch, nil, oneEvent)
+	require.Equal(t, OutOfTime, ReasonOf(err), err)
+	_, err = s.Accept(t.Context(), ch, offsetAt("s", string(make([]byte, event.MaxOffsetNameBytes+1)), 1, 1, false), oneEvent)
+	require.Equal(t, Unencodable, ReasonOf(err), err)
+	require.Equal(t, before, bed.Applied())
+}

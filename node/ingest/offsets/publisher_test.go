@@ -157,6 +157,7 @@ func TestADeposedLeaderChangesNothingAndRaisesNoAlarm(t *testing.T) {
 		l.apply(11, at{"p": 2, "q": 2}).run(5)
 		require.Equal(t, at{"p": 3}, table.positions())
 		require.NotErrorIs(t, l.failure, errConflict)
+		require.ErrorContains(t, l.failure, "a newer leader")
 	})
 }
 

@@ -381,3 +381,13 @@ func TestALateOwnerStillCleansUp(t *testing.T) {
 		require.Equal(r.t, []int{3, 0}, []int{r.calls["cleanup"], r.service.mu.abandoned})
 	})
 }
+
+func TestASourceThatCannotLearnTheNewSpecWaitsAndAcknowledgesNothing(t *testing.T) {
+	withRig(t, func(r *rig) {
+		s := r.play(record("a"))
+		r.at("propose", 1, func() error { r.put("in", "other"); r.ReadIndexError = broken(); return nil })
+		got := r.run(retryPause / 2)[0]
+		require.Equal(r.t, []string{stateWaiting, "catch up with the log: broken"}, []string{got.State, got.Error})
+		require.Empty(r.t, s.acked)
+	})
+}
