@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -166,4 +167,55 @@ func TestACrashJustBeforeTheEndOfALineSpoilsNoRecord(t *testing.T) {
 	b.Commit(intent(2))
 	require.NoError(t, mirrorOf(b, path).copy())
 	require.Equal(t, []string{"1", "2"}, recordsOf(t, path))
+}
+
+// failingDisk fails one step of every file.
+type failingDisk struct {
+	vfs.FS
+	step string
+}
+
+func (d failingDisk) fails(step string) error {
+	return map[string]error{d.step: errors.New(step)}[step]
+}
+
+func (d failingDisk) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	return failingFile{f, d}, err
+}
+
+func (d failingDisk) Open(name string) (vfs.File, error) {
+	if err := d.fails("open"); err != nil {
+		return nil, err
+	}
+	return d.FS.Open(name)
+}
+
+type failingFile struct {
+	vfs.File
+	disk failingDisk
+}
+
+func (f failingFile) Sync() error  { return f.disk.fails("sync") }
+func (f failingFile) Close() error { return errors.Join(f.File.Close(), f.disk.fails("close")) }
+
+func (f failingFile) Write(p []byte) (int, error) {
+	if err := f.disk.fails("write"); err != nil {
+		return 0, err
+	}
+	return f.File.Write(p)
+}
+
+func TestARecordCountsAsMirroredOnlyAfterEveryStepOfItsWrite(t *testing.T) {
+	for _, step := range []string{"open", "write", "sync", "close"} {
+		b, path := testbed.New(t), filepath.Join(t.TempDir(), "audit.jsonl")
+		b.Commit(intent(1))
+		m := mirrorOf(b, path)
+		m.FS = failingDisk{FS: vfs.OS, step: step}
+		require.EqualError(t, m.copy(), step)
+		require.NoError(t, os.RemoveAll(path)) // nothing of it was durable
+		m.FS = vfs.OS
+		require.NoError(t, m.copy())
+		require.Equal(t, []string{"1"}, recordsOf(t, path), step)
+	}
 }
