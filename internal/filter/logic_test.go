@@ -2,6 +2,7 @@ package filter
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -127,4 +128,41 @@ func TestAnEvaluationFailsOnlyAboveItsCostOrAtABug(t *testing.T) {
 	}
 	f := Filter{expression: func(*run) (any, error) { panic("bug") }}
 	require.Equal(t, Failed, f.Match(NewInput(order(`{}`))).Verdict)
+}
+
+// An operation that runs out of units has no result, so nothing may turn it into a verdict.
+func TestAnOperationThatCannotPayFails(t *testing.T) {
+	long := strings.Repeat("x", 10*bytesPerUnit)
+	in := NewInput(order(`{"s":"` + long + `","l":[1.5,2],"m":{"` + long + `":1.5},"big":1e200,"part":1e-200}`))
+	for _, text := range []string{
+		`data.s in data.m`, `1.5 in data.l`, `data.l == [1.5, 2]`, `data.m == {data.s: 1.5}`, `{data.s: 1.5} == data.m`, `data.s == data.s`,
+		`data.l + data.l != []`, `size(data.s) > 0`, `data.s.contains("x")`, `data.s.matches("x")`, `data.s.startsWith(data.s)`, `data.part < data.big`,
+		`int(data.big) > 0`, `-data.big < 0`, `data.big * data.part == 1`, `data.m.all(k, k != "")`, `data.l.exists_one(i, i == 2)`, `has(data.big)`,
+	} {
+		f, err := Compile(spec.Selection{Filter: text})
+		require.NoError(t, err, text)
+		whole := f.Match(in)
+		require.Equal(t, Match, whole.Verdict, text)
+		for left := range whole.Cost {
+			_, err := f.expression(&run{in: in, meter: meter{MaxCost - left}})
+			require.ErrorIs(t, err, errTooCostly, "%s with %d units", text, left)
+		}
+	}
+}
+
+func TestAFilterPaysForTheSizeOfWhatItTouches(t *testing.T) {
+	long := strings.Repeat("x", 1000*bytesPerUnit)
+	e := order(`{"s":"` + long + `","m":{"` + long + `":1},"big":1e2000,"part":1e-2000,"l":[` + strings.Repeat("1,", 999) + `1]}`)
+	for text, least := range map[string]uint64{
+		`data.s in data.m`: 1000, `data.s == data.s`: 1000, `size(data.s) > 0`: 1000, `data.s + "" != ""`: 1000, `data.s.endsWith(data.s)`: 1000,
+		`size(bytes(data.s)) > 0`: 2000, `data.m.all(k, true)`: 1000, `data.l.all(i, true)`: 1000, `data.l == data.l`: 1000, `1 in data.l`: 1000,
+		`data.l + data.l != []`: 2000, `duration(data.s) > duration("1s")`: 10_000, `data.s.contains("y")`: 10_000,
+		`data.part > 0`: 2500, `data.big + 1 > 0`: 2500, `int(data.big) > 0`: 2500, `-data.big > 0`: 6000,
+		`timestamp(0).getHours("+01:00") > 0`: timeZoneCost,
+	} {
+		require.GreaterOrEqual(t, resultOf(t, text, e).Cost, least, text)
+	}
+	for _, text := range []string{`data.s.startsWith("x")`, `data.s == "x"`, `timestamp(0).getHours() > 0`, `size(data.l) > 0`} {
+		require.Less(t, resultOf(t, text, e).Cost, uint64(10), text)
+	}
 }
