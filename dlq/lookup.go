@@ -254,8 +254,11 @@ func (v *Volume) unwanted(number uint64, open func(id string) bool, keep func(*R
 		}
 		if r, err := ParseLine(line); errors.Is(err, ErrTooNew) {
 			return err
-		} else if err == nil && !keep(&r) { // the next Open handles damaged lines
-			gone[r.ID] = true
+		} else if err == nil { // the next Open handles damaged lines
+			delete(gone, r.ID) // the file may repeat an id, and the last record decides
+			if !keep(&r) {
+				gone[r.ID] = true
+			}
 		}
 		return nil
 	})

@@ -190,3 +190,31 @@ func (v *Volume) locked(do func() error) error {
 	defer v.mu.Unlock()
 	return do()
 }
+
+func TestEveryReaderJudgesAnIDByItsLatestRecord(t *testing.T) {
+	for _, sameFile := range []bool{true, false} {
+		fsys := memfs.New()
+		v := open(t, fsys)
+		newer := record(1)
+		newer.Epoch++
+		require.NoError(t, v.Append(t.Context(), records(1, 2)))
+		if !sameFile {
+			require.NoError(t, v.locked(v.sealActive))
+		}
+		require.NoError(t, v.Append(t.Context(), []Record{newer}))
+		check := func() {
+			got, _, err := v.Get(newer.ID)
+			require.NoError(t, err)
+			require.Equal(t, newer, got)
+			require.Equal(t, newer, latest(t, v)[newer.ID])
+		}
+		check()
+		require.NoError(t, v.Close())
+		v = open(t, fsys)
+		check()
+		_, err := v.Prune(t.Context(), func(string) bool { return false }, func(r *Record) bool { return r.Epoch == newer.Epoch })
+		require.NoError(t, err)
+		check()
+		require.Equal(t, 1, v.Len())
+	}
+}
