@@ -45,14 +45,16 @@ func TestEachFailureOfForwardingHasItsOutcome(t *testing.T) {
 		outcome Outcome
 		reason  Reason
 	}{
-		"not dialled":             {peer.CallError{Err: errors.New("connection refused")}, NotCommitted, ReasonNoLeader},
-		"deadline before sending": {peer.CallError{Err: context.DeadlineExceeded}, NotCommitted, ReasonNoLeader},
-		"refused as busy":         {peer.CallError{Err: peer.ErrBusy}, NotCommitted, ReasonOverloaded},
-		"too large for a frame":   {peer.CallError{Err: fmt.Errorf("%w: body", peer.ErrFrame)}, NotCommitted, ReasonTooLarge},
-		"lost after the send":     {peer.CallError{Started: true, Err: peer.ErrConnClosed}, Unknown, ReasonConnection},
-		"deadline after the send": {peer.CallError{Started: true, Err: context.DeadlineExceeded}, Unknown, ReasonDeadline},
-		"cancelled after":         {peer.CallError{Started: true, Err: context.Canceled}, Unknown, ReasonDeadline},
-		"failed over there":       {peer.CallError{Started: true, Remote: true, Err: errors.New("x")}, Unknown, ReasonInternal},
+		"not dialled":               {peer.CallError{Err: errors.New("connection refused")}, NotCommitted, ReasonNoLeader},
+		"deadline before sending":   {peer.CallError{Err: context.DeadlineExceeded}, NotCommitted, ReasonNoLeader},
+		"refused as busy":           {peer.CallError{Err: peer.ErrBusy}, NotCommitted, ReasonOverloaded},
+		"too large for a frame":     {peer.CallError{Err: fmt.Errorf("%w: body", peer.ErrFrame)}, NotCommitted, ReasonTooLarge},
+		"lost after the send":       {peer.CallError{Started: true, Err: peer.ErrConnClosed}, Unknown, ReasonConnection},
+		"a bad frame as the answer": {peer.CallError{Started: true, Err: peer.ErrFrame}, Unknown, ReasonConnection},
+		"busy after the send":       {peer.CallError{Started: true, Err: peer.ErrBusy}, Unknown, ReasonConnection},
+		"deadline after the send":   {peer.CallError{Started: true, Err: context.DeadlineExceeded}, Unknown, ReasonDeadline},
+		"cancelled after":           {peer.CallError{Started: true, Err: context.Canceled}, Unknown, ReasonDeadline},
+		"failed over there":         {peer.CallError{Started: true, Remote: true, Err: errors.New("x")}, Unknown, ReasonInternal},
 	} {
 		got := classifyCall(&c.err)
 		require.Equal(t, c.outcome, got.Outcome, name)
@@ -82,4 +84,10 @@ func TestOutcomeSurvivesTheWire(t *testing.T) {
 		_, err := decodeOutcome(bad)
 		require.Equal(t, Unknown, err.Outcome, "an answer that is not understood is never taken for a certain one")
 	}
+}
+
+func TestANodeNeverRepeatsAProposalThatMayBeCommitted(t *testing.T) {
+	require.True(t, notCommitted(ReasonNoLeader, nil).again())
+	require.False(t, unknown(ReasonNoLeader, nil).again())
+	require.False(t, notCommitted(ReasonOverloaded, nil).again())
 }

@@ -38,3 +38,43 @@ func TestSilenceBeginsWithAWriteThatHangsAndEndsWithIt(t *testing.T) {
 		require.False(t, s.Silent(), "no write, no silence")
 	})
 }
+
+// termLog has the base (3, 1), and after it entries of term 2.
+type termLog struct{ durableLog }
+
+func (termLog) Base() (uint64, uint64) { return 3, 1 }
+
+func (termLog) GetLog(index uint64, e *raft.Log) error {
+	*e = raft.Log{Index: index, Term: 2}
+	return nil
+}
+
+func TestALogHoldsAnEntryOnlyInItsOwnTerm(t *testing.T) {
+	for at, holds := range map[[2]uint64]bool{{3, 1}: true, {4, 2}: true, {3, 0}: false, {3, 2}: false, {4, 1}: false, {4, 3}: false} {
+		require.Equal(t, holds, NewLogStore(termLog{}).Holds(at[0], at[1]), "%v", at)
+	}
+}
+
+func TestOnlyASuccessInTheLeadersTermConfirmsIt(t *testing.T) {
+	for _, c := range []struct {
+		answer raft.AppendEntriesResponse
+		counts bool
+	}{
+		{raft.AppendEntriesResponse{Term: 3, Success: true}, true},
+		{raft.AppendEntriesResponse{Term: 3}, false},
+		{raft.AppendEntriesResponse{Term: 2, Success: true}, false},
+		{raft.AppendEntriesResponse{Term: 4, Success: true}, false},
+	} {
+		var tr Transport
+		tr.heard("n2", time.Unix(1, 0), &raft.AppendEntriesRequest{Term: 3}, &c.answer)
+		require.Equal(t, c.counts, !tr.Contacts.At("n2", 3).IsZero(), "%+v", c.answer)
+	}
+}
+
+func TestAFollowerCommitsNothingAfterTheLastEntryOfARequest(t *testing.T) {
+	for sent, want := range map[uint64]uint64{6: 6, 7: 7, 8: 7} {
+		req := &raft.AppendEntriesRequest{PrevLogEntry: 5, Entries: []*raft.Log{{Index: 6}, {Index: 7}}, LeaderCommitIndex: sent}
+		matched(raft.RPC{Command: req})
+		require.Equal(t, want, req.LeaderCommitIndex)
+	}
+}

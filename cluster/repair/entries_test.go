@@ -2,11 +2,13 @@ package repair
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 )
 
@@ -29,4 +31,91 @@ func TestAClosedNodeWritesNoFetchedEntries(t *testing.T) {
 	cancel()
 	require.ErrorIs(t, r.putBack(ctx, []*raft.Log{{Index: 5, Term: 9}}, false), context.Canceled)
 	require.Zero(t, log.repairs)
+}
+
+func TestANodeTakesOnlyEntriesThatAreProvenToBeItsLostOnes(t *testing.T) {
+	entries := func(indexes ...uint64) (all []*raft.Log) {
+		for _, i := range indexes {
+			all = append(all, &raft.Log{Index: i, Term: 2, Data: []byte("x")})
+		}
+		return all
+	}
+	header := func(term uint64, data string) wanted {
+		d := replica.LogDamage{Term: term, PayloadCRC: payloadCRC(&raft.Log{Data: []byte(data)})}
+		return wanted{first: 5, last: 5, known: map[uint64]replica.LogDamage{5: d}}
+	}
+	span, end := wanted{first: 5, last: 7}, wanted{first: 5, last: 7, openEnd: true}
+	for name, c := range map[string]struct {
+		wanted wanted
+		answer repairAnswer
+		taken  []*raft.Log
+	}{
+		"no proof":           {span, repairAnswer{committed: 4, entries: entries(5, 6)}, nil},
+		"committed in part":  {span, repairAnswer{committed: 6, entries: entries(5, 6, 7)}, entries(5, 6)},
+		"a shared anchor":    {span, repairAnswer{anchored: true, entries: entries(4, 5, 7, 8)}, entries(5, 7)},
+		"the same header":    {header(2, "x"), repairAnswer{entries: entries(5)}, entries(5)},
+		"another term":       {header(1, "x"), repairAnswer{anchored: true, committed: 9, entries: entries(5)}, nil},
+		"another payload":    {header(2, "y"), repairAnswer{anchored: true, committed: 9, entries: entries(5)}, nil},
+		"an end with a gap":  {end, repairAnswer{committed: 9, entries: entries(5, 7)}, entries(5)},
+		"an uncommitted end": {end, repairAnswer{committed: 5, entries: entries(5, 6)}, entries(5)},
+	} {
+		require.Equal(t, c.taken, c.wanted.accept(&c.answer, 5), name)
+	}
+}
+
+// termLog has the entries 4 to 9 of term 2, and a mark at 10.
+type termLog struct {
+	replica.Log
+	damage []replica.LogDamage
+}
+
+func (termLog) Base() (uint64, uint64)        { return 3, 2 }
+func (termLog) LastIndex() (uint64, error)    { return 9, nil }
+func (termLog) Recovered() (uint64, bool)     { return 10, false }
+func (l termLog) Damage() []replica.LogDamage { return l.damage }
+
+func (termLog) GetLog(index uint64, e *raft.Log) error {
+	if index > 9 {
+		return raft.ErrLogNotFound
+	}
+	*e = raft.Log{Index: index, Term: 2}
+	return nil
+}
+
+type committedNode struct{ Node }
+
+func (committedNode) Committed() uint64 { return 4 }
+
+func repairerOf(damage ...replica.LogDamage) *Repairer {
+	log := termLog{damage: damage}
+	rep := &replica.Replica{WAL: log, Log: hraft.NewLogStore(log)}
+	return &Repairer{node: committedNode{}, replica: rep, logger: slog.New(slog.DiscardHandler)}
+}
+
+func TestAPeerConfirmsOnlyAnAnchorThatItHolds(t *testing.T) {
+	for anchor, holds := range map[[2]uint64]bool{{7, 2}: true, {7, 1}: false, {7, 3}: false, {10, 0}: false, {}: false} {
+		q := logRequest{from: 3, to: 5, anchor: anchor[0], anchorTerm: anchor[1]}
+		b, err := repairerOf().serveLogRead(t.Context(), "n2", q.encode())
+		require.NoError(t, err)
+		got, err := decodeRepairAnswer(b)
+		require.NoError(t, err)
+		entries := []*raft.Log{{Index: 4, Term: 2}, {Index: 5, Term: 2}} // the base is no entry
+		require.Equal(t, &repairAnswer{anchored: holds, committed: 4, next: 6, entries: entries}, got, "%v", anchor)
+	}
+}
+
+func TestANodeAnchorsEachLossAtTheFirstKnownEntryAfterIt(t *testing.T) {
+	known := replica.LogDamage{First: 6, Last: 6, Known: true, Term: 1}
+	got, err := repairerOf(
+		replica.LogDamage{First: 4, Last: 5}, known, replica.LogDamage{First: 7, Last: 7},
+		replica.LogDamage{First: 9, Last: 9}, replica.LogDamage{First: 10, OpenEnd: true},
+	).wantedEntries()
+	require.NoError(t, err)
+	require.Equal(t, []wanted{
+		{first: 4, last: 5, anchor: 6, anchorTerm: 1},
+		{first: 6, last: 6, anchor: 8, anchorTerm: 2, known: map[uint64]replica.LogDamage{6: known}},
+		{first: 7, last: 7, anchor: 8, anchorTerm: 2},
+		{first: 9, last: 9},
+		{first: 10, last: 10, openEnd: true},
+	}, got)
 }

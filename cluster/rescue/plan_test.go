@@ -14,3 +14,32 @@ func TestAMarkBelowTheEndOfTheLogHidesNoMissingEntries(t *testing.T) {
 	doubt := r.doubted()
 	require.Equal(t, []uint64{20, 8}, []uint64{doubt.Reached, doubt.Missing})
 }
+
+func TestARecoveryKeepsHolesUpToTheStateAndCutsAtTheFirstLossAfterIt(t *testing.T) {
+	const state = 10
+	for name, c := range map[string]struct {
+		last          uint64
+		lost, holes   []LostEntries
+		unknown, keep uint64
+	}{
+		"no entry is lost":    {last: 20, lost: []LostEntries{{}}, keep: 20},
+		"the state's entry":   {last: 20, lost: []LostEntries{{10, 10}}, holes: []LostEntries{{10, 10}}, keep: 20},
+		"across the state":    {last: 20, lost: []LostEntries{{9, 11}, {15, 15}}, holes: []LostEntries{{9, 10}}, keep: 10},
+		"twice after it":      {last: 20, lost: []LostEntries{{11, 11}, {15, 15}}, keep: 10},
+		"an open end":         {last: 7, lost: []LostEntries{{8, 0}}, holes: []LostEntries{{8, 10}}, keep: 10},
+		"a short log":         {last: 9, holes: []LostEntries{{10, 10}}, keep: 10},
+		"unknown before loss": {last: 20, lost: []LostEntries{{15, 15}}, unknown: 14, keep: 13},
+		"unknown after loss":  {last: 20, lost: []LostEntries{{15, 15}}, unknown: 16, keep: 14},
+	} {
+		r := recovering{cfg: Config{Lost: c.lost}, plan: &Recovery{LastIndex: c.last}}
+		if c.unknown > 0 {
+			r.cfg.Unknown = &UnknownEntry{Index: c.unknown}
+		}
+		r.damage(state)
+		require.Equal(t, c.holes, r.plan.Holes, name)
+		require.Equal(t, c.keep, r.plan.cut, name)
+		if c.keep < c.last {
+			require.Equal(t, c.keep+1, r.plan.CutAt, name)
+		}
+	}
+}

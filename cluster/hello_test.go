@@ -1,0 +1,97 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+	"penstock/cluster/uid"
+)
+
+// says returns the answer of a voter id that knows the given voters as of index.
+func says(voter string, index uint64, voters ...string) helloAnswer {
+	self := replica.Peer{ID: peer.NameOf(voter), Voter: voter}
+	return helloAnswer{addr: voter, hello: &hello{Self: self, ClusterID: uid.ID{1}, ConfigIndex: index, Voters: voters, Members: voters}}
+}
+
+func (a helloAnswer) refused() helloAnswer {
+	a.err = errPast
+	return a
+}
+
+func TestRaftStartsOnlyWhenAMajorityOfTheNewestVotersHasAnswered(t *testing.T) {
+	four := []string{"n1", "n2", "n3", "n4"}
+	ours, n2, n3 := says("n1", 5, four...).hello, says("n2", 5, four...), says("n3", 5, four...)
+	for name, c := range map[string]struct {
+		answers []helloAnswer
+		starts  bool
+	}{
+		"three of four":         {[]helloAnswer{n2, n3}, true},
+		"half":                  {[]helloAnswer{n2}, false},
+		"one at two addresses":  {[]helloAnswer{n2, n2}, false},
+		"a refused answer":      {[]helloAnswer{n2, n3.refused()}, false},
+		"a node without a vote": {[]helloAnswer{n2, says("n5", 5, four...)}, false},
+		"a new disk":            {[]helloAnswer{n2, says("n3@new", 5, four...)}, false},
+		"older, fewer voters":   {[]helloAnswer{says("n2", 4, "n1", "n2")}, false},
+		"newer, more voters":    {[]helloAnswer{says("n2", 7, "n1", "n2", "n3", "n4", "n5", "n6"), says("n3", 6, four...)}, false},
+	} {
+		require.Equal(t, c.starts, quorumMissing(ours, c.answers) == "", name)
+	}
+}
+
+func TestANodeBelievesItsRemovalOnlyFromAMajorityThatHasCommittedIt(t *testing.T) {
+	rest := []string{"n2", "n3", "n4", "n5"}
+	ours, n2, n3, n4 := says("n1", 5, "n1", "n2").hello, says("n2", 6, rest...), says("n3", 6, rest...), says("n4", 6, rest...)
+	demoted := says("n4", 6, rest...)
+	demoted.Members = append([]string{"n1"}, rest...)
+	for name, c := range map[string]struct {
+		answers []helloAnswer
+		removed bool
+	}{
+		"three of four":        {[]helloAnswer{n2, n3, n4}, true},
+		"one at two addresses": {[]helloAnswer{n2, n3, n3}, false},
+		"a refused answer":     {[]helloAnswer{n2, n3, n4.refused()}, false},
+		"one is behind":        {[]helloAnswer{n2, n3, says("n4", 5, rest...)}, false},
+		"a new disk":           {[]helloAnswer{n2, n3, says("n4@new", 6, rest...)}, false},
+		"before its join":      {[]helloAnswer{says("n2", 4, "n2")}, false},
+		"only demoted":         {[]helloAnswer{demoted, n2, n3}, false},
+		"added again":          {[]helloAnswer{n2, n3, n4, says("n5", 7, "n1", "n5")}, false},
+	} {
+		_, removed := removedAt(ours, c.answers)
+		require.Equal(t, c.removed, removed, name)
+	}
+}
+
+func TestOnlyOneVoterIDOfANodeMayHoldItsLease(t *testing.T) {
+	votes := func(id raft.ServerID) raft.Server { return raft.Server{ID: id} }
+	learns := func(id raft.ServerID) raft.Server { return raft.Server{ID: id, Suffrage: raft.Nonvoter} }
+	for name, c := range map[string]struct {
+		seat   seat
+		holder string
+	}{
+		"no member":                {nil, ""},
+		"a learner":                {seat{learns("old")}, "old"},
+		"the new id catches up":    {seat{votes("old"), learns("new")}, "old"},
+		"the old id lost its vote": {seat{learns("old"), learns("new")}, ""},
+		"the new id has the vote":  {seat{learns("old"), votes("new")}, ""},
+		"the old id is gone":       {seat{votes("new")}, "new"},
+	} {
+		for _, id := range []string{"old", "new"} {
+			require.Equal(t, id == c.holder, c.seat.mayLease(id), "%s: %s", name, id)
+		}
+	}
+}
+
+func TestALeaderNeverTakesTheReportOfANewDiskForThatOfTheOldOne(t *testing.T) {
+	var reports reportTable
+	reports.put(report{Self: replica.Peer{ID: "n2", Voter: "n2@new"}, heard: time.Unix(2, 0)})
+	reports.put(report{Self: replica.Peer{ID: "n2"}, heard: time.Unix(1, 0)})
+	_, ok := reports.ofVoter("n2")
+	require.False(t, ok)
+	_, ok = reports.ofVoter("n2@new")
+	require.True(t, ok)
+}

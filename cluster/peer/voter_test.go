@@ -1,0 +1,34 @@
+package peer
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestANodeCanClaimOnlyVoterIDsOfItsOwnName(t *testing.T) {
+	const tag = "0123456789abcdef"
+	for voter, own := range map[string]bool{
+		"n1": true, "n1@" + tag: true,
+		"n2": false, "n10": false, "n10@" + tag: false, "n2@" + tag: false, tag: false,
+		"n1@": false, "n1@" + tag[1:]: false, "n1@0" + tag: false, "n1@0123456@89abcdef": false,
+	} {
+		require.Equal(t, own, IsVoterOf("n1", voter), voter)
+	}
+}
+
+// A caller may repeat a request that was not started, so any doubt must count as started.
+func TestACallerTakesOnlyARefusalForProofThatNothingWasDone(t *testing.T) {
+	started := func(a answer) bool {
+		_, err := a.result("n2", "test")
+		var failed *CallError
+		require.ErrorAs(t, err, &failed)
+		return failed.Started
+	}
+	require.False(t, started(answer{status: statusBusy}))
+	require.False(t, started(answer{status: statusUnknown}))
+	require.False(t, started(answer{status: statusRefused}))
+	require.True(t, started(answer{status: statusError}))
+	require.True(t, started(answer{status: statusAbandoned}))
+	require.True(t, started(answer{status: 99}))
+}

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/replica"
+)
+
+func TestAVoterInDoubtVotesOnlyForTheBestLogOfAllVoters(t *testing.T) {
+	b := newStoreBench(t, t.TempDir())
+	b.fill(t, 1, 50, 3)
+	b.sm.state.Index = 50
+	m, err := newMetrics(nil)
+	require.NoError(t, err)
+	logger := testLogger("n1")
+	v := &voteGuard{base: &base{logger: logger, metrics: m, replica: b.replica(t), life: newLifecycle(logger, nil)}}
+	v.replica.NodeID = "n1"
+	v.life.enter(phaseRunning)
+	servers := []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}, {ID: "n4"}, {ID: "n5", Suffrage: raft.Nonvoter}}
+	require.NoError(t, v.replica.Peers.Configure(raft.Configuration{Servers: servers}, 1))
+	require.NoError(t, v.replica.Doubt.Raise(0, "a test"))
+
+	synctest.Test(t, func(t *testing.T) {
+		for name, c := range map[string]struct {
+			change func(*voterReport)
+			votes  bool
+		}{
+			"has the same log":                  {func(*voterReport) {}, true},
+			"has one more entry":                {func(r *voterReport) { r.Last++ }, false},
+			"has a shorter log of a later term": {func(r *voterReport) { r.Last, r.LastTerm = 10, 4 }, false},
+			"has a longer log of an older term": {func(r *voterReport) { r.Last, r.LastTerm = 90, 2 }, true},
+			"is in doubt, and has more":         {func(r *voterReport) { r.InDoubt, r.LastTerm = true, 4 }, false},
+			"leads":                             {func(r *voterReport) { r.Leading = true }, false},
+			"still repairs its log":             {func(r *voterReport) { r.Started = false }, false},
+			"answered just in time":             {func(r *voterReport) { r.at = r.at.Add(-voterReportFresh) }, true},
+			"answered too long ago":             {func(r *voterReport) { r.at = r.at.Add(-voterReportFresh - 1) }, false},
+		} {
+			sure := voterReport{logState{Started: true, Last: 50, LastTerm: 3}, time.Now()}
+			unsure, other := sure, sure
+			unsure.InDoubt = true
+			c.change(&other)
+			v.voters = map[string]voterReport{"n2": sure, "n3": unsure, "n4": other}
+			err := v.mayVote(replica.Position{Index: 50, Term: 3})
+			require.Equal(t, c.votes, err == nil, "another voter %s: %v", name, err)
+		}
+	})
+}
