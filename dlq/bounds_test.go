@@ -226,3 +226,38 @@ func TestFailingVolumeIsDistinguishedFromAFullOne(t *testing.T) {
 	require.Equal(t, []string{activeName}, names(t, fsys))
 	require.NoError(t, v.Append(t.Context(), records(3, 3)))
 }
+
+func TestMaxAgeDropsOnlyExpiredRecordsAndNamesEachInFull(t *testing.T) {
+	var dropped []Drop
+	v := open(t, memfs.New(), func(c *Config) {
+		c.Now, c.MaxAge, c.Overflow = (&clock{record(3).At.Add(time.Hour)}).Now, time.Hour, DropOldest
+		c.Discard = func(_ context.Context, drops []Drop) error { dropped = append(dropped, drops...); return nil }
+	})
+	poison, failedAgain := record(1), record(2)
+	poison.State, failedAgain.At = Poison, record(4).At
+	require.NoError(t, v.Append(t.Context(), records(2, 3)))
+	require.NoError(t, v.locked(v.sealActive))
+	require.NoError(t, v.Append(t.Context(), []Record{poison, failedAgain, record(5)}))
+	require.NoError(t, v.Maintain(t.Context()))
+	require.Equal(t, []Drop{{
+		ID: poison.ID, State: Poison, Channel: "orders", Emitter: "billing", EmitterRef: poison.EmitterRef,
+		Seq: 1, Position: poison.Position, Owner: "n1", Epoch: 7, At: poison.At, Cause: "max_age",
+	}}, dropped)
+	require.Equal(t, map[string]Record{failedAgain.ID: failedAgain, record(3).ID: record(3), record(5).ID: record(5)}, latest(t, v))
+}
+
+func TestAMergeKeepsTheStateOfEachRecordAndTheShareOfItsChannel(t *testing.T) {
+	v := open(t, memfs.New())
+	poison := record(1)
+	poison.State = Poison
+	for _, r := range []Record{poison, record(2)} {
+		require.NoError(t, v.Append(t.Context(), []Record{r}))
+		require.NoError(t, v.locked(v.sealActive))
+	}
+	require.NoError(t, v.locked(v.compact))
+	require.Len(t, v.sealed, 1)
+	require.Equal(t, v.bytes(), v.bytesOf("orders"))
+	require.Equal(t, poison.At, v.sealed[0].oldestPoisoned)
+	require.NoError(t, v.Update(t.Context(), []Change{{ID: poison.ID, Resolved: true}}))
+	require.Equal(t, []int{1, 0}, []int{v.index.dead, v.index.poison})
+}

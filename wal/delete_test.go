@@ -181,3 +181,44 @@ func TestTruncatedEntriesNeverComeBack(t *testing.T) {
 	require.ErrorAs(t, err, &damage)
 	require.Equal(t, DamageMissing, damage.Kind)
 }
+
+// Each entry has a segment of its own, so the log can begin exactly at a limit.
+func TestTheLogKeepsExactlyWhatRaftAndTheFloorStillNeed(t *testing.T) {
+	for _, c := range []struct{ allowed, floor, first uint64 }{{4, 8, 5}, {7, 5, 4}} {
+		l := mustOpen(t, memfs.New())
+		for i := uint64(1); i <= 8; i++ {
+			require.NoError(t, l.StoreLog(entry(i, i, 26000)))
+		}
+		require.NoError(t, l.DeleteRange(1, c.allowed))
+		require.NoError(t, l.DeleteRange(1, 2), "a late, smaller permission takes nothing back")
+		l.SetFloor(c.floor)
+		requireRange(t, l, c.first, 8)
+		_, term := l.Base()
+		require.Equal(t, c.first-1, term)
+		l.SetFloor(1)
+		require.ErrorIs(t, l.DeleteRange(c.floor-1, 8), ErrBelowFloor)
+	}
+}
+
+func TestAfterAResetTheLogNeedsRaftsPermissionAgain(t *testing.T) {
+	l := mustOpen(t, memfs.New())
+	require.NoError(t, l.StoreLogs(entries(1, 9, 1, 10)))
+	require.NoError(t, l.DeleteRange(1, 8))
+	require.NoError(t, l.Reset(3, 2))
+	for _, e := range entries(4, 7, 2, 26000) {
+		require.NoError(t, l.StoreLog(e))
+	}
+	l.SetFloor(8)
+	requireRange(t, l, 4, 7)
+}
+
+func TestABatchWithAGapOrARepeatIsRefusedWhole(t *testing.T) {
+	l := mustOpen(t, memfs.New())
+	require.NoError(t, l.StoreLog(entry(1, 1, 1)))
+	for _, write := range []func([]*raft.Log) error{l.StoreLogs, l.AppendLogs} {
+		for _, indexes := range [][2]uint64{{1, 2}, {3, 4}, {2, 2}, {2, 4}} {
+			require.ErrorIs(t, write([]*raft.Log{entry(indexes[0], 1, 1), entry(indexes[1], 1, 1)}), ErrNotContiguous)
+		}
+	}
+	requireRange(t, l, 1, 1)
+}

@@ -357,3 +357,24 @@ func TestOnlyPaddingOrAGoodBlockProvesWhereADamagedLastBatchEnded(t *testing.T) 
 		require.NoError(t, l.Close())
 	}
 }
+
+func TestARepairComparesBothTermAndPayloadWithWhatTheLogKnows(t *testing.T) {
+	y := newLayout(t)
+	lost, intact := y.records[3], y.records[4]
+	l := openDamaged(t, y.flip(lost, recordHeaderSize).put(t))
+	for _, r := range []placed{lost, intact} {
+		for name, change := range map[string]func(*raft.Log){
+			"earlier term": func(e *raft.Log) { e.Term-- },
+			"later term":   func(e *raft.Log) { e.Term++ },
+			"data":         func(e *raft.Log) { e.Data = make([]byte, len(e.Data)) },
+			"extensions":   func(e *raft.Log) { e.Extensions = []byte{1} },
+		} {
+			other := *r.Log
+			change(&other)
+			require.ErrorIs(t, l.Repair([]*raft.Log{&other}), ErrMismatch, "%s of entry %d", name, r.Index)
+		}
+	}
+	require.NoError(t, l.Repair([]*raft.Log{intact.Log, lost.Log}))
+	require.Empty(t, l.Damage())
+	require.NoError(t, l.Close())
+}

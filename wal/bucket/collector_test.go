@@ -186,3 +186,16 @@ func TestTheBaseOfASnapshotNeverGoesDown(t *testing.T) {
 		require.Equal(t, Snapshot{Index: 6, Base: 3, BaseTerm: 1}, a.collector.Snapshot())
 	})
 }
+
+func TestACollectionUpToAnOlderMarkKeepsEveryLaterObject(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		a.write(3)
+		mark := a.Durable()
+		a.write(2)
+		require.NoError(t, a.collector.Collect(t.Context(), mark, a.source(2)))
+		require.NotContains(t, o.keys(logPrefix), logKey(mark.Number))
+		require.NoError(t, a.Release(t.Context()))
+		require.Equal(t, a.entries, newHolder(t, o).entries)
+	})
+}

@@ -183,3 +183,36 @@ func TestAClaimThatCannotWriteItsFencesGetsNoWriter(t *testing.T) {
 		require.ErrorIs(t, b.takeOver(t.Context()), ErrDamaged)
 	})
 }
+
+func TestAHolderConfirmsNothingUnderAnyOtherHead(t *testing.T) {
+	for name, change := range map[string]func(*Head){
+		"a later epoch":    func(h *Head) { h.Epoch++ },
+		"an earlier epoch": func(h *Head) { h.Epoch-- },
+		"another cluster":  func(h *Head) { h.ClusterID[0]++ },
+	} {
+		simulate(t, func(t *testing.T, o *objects) {
+			a := newHolder(t, o)
+			require.NoError(t, a.Confirm(t.Context()))
+			h := a.Claimed()
+			change(&h)
+			o.mu.Lock()
+			o.data[headKey] = encodeJSON(headMagic, h)
+			o.mu.Unlock()
+			require.ErrorIs(t, a.Confirm(t.Context()), ErrFenced, name)
+			require.ErrorIs(t, a.Append(Entry{Index: 1}), ErrFenced, name)
+		})
+	}
+}
+
+// A standby may see a head as soon as it is sent, however late the answer comes.
+func TestAHolderCountsItsTenureFromBeforeItSentTheHead(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		const slow = firstTimeout / 2
+		a := newProcess(t, o)
+		a.store.set(only(methodPut, headKey, fault{delay: slow}))
+		require.NoError(t, a.takeOver(t.Context()))
+		require.LessOrEqual(t, a.Tenure(), takeOverAfter-slow)
+		require.NoError(t, a.changeHead(func(*Head) {}))
+		require.Equal(t, takeOverAfter-slow, a.Tenure())
+	})
+}

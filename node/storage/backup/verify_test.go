@@ -24,19 +24,24 @@ func TestFixtureVerifies(t *testing.T) {
 }
 
 func TestVerifyFindsInconsistenciesBehindValidChecksums(t *testing.T) {
-	for want, change := range map[string]func(*archive.Header){
-		"its header says": func(h *archive.Header) { h.StateHash = "other" },
-		"needs entry 10":  func(h *archive.Header) { h.Base = h.Index },
+	for _, c := range []struct {
+		want   string
+		change func(*archive.Header)
+	}{
+		{"its header says", func(h *archive.Header) { h.StateHash = "other" }},
+		{"its header says", func(h *archive.Header) { h.Index++ }},
+		{"its header says", func(h *archive.Header) { h.Term++ }},
+		{"needs entry 10", func(h *archive.Header) { h.Base = h.Index }},
 	} {
 		r, err := archive.NewReader(bytes.NewReader(fixture(t)))
 		require.NoError(t, err)
 		h, out := r.Header, new(bytes.Buffer)
-		change(&h)
+		c.change(&h)
 		require.NoError(t, archive.Write(out, h, r, func(index uint64) (archive.Entry, error) {
 			return archive.Entry{Index: index, Term: h.Term}, nil
 		}))
 		_, err = Verify(out)
 		require.ErrorIs(t, err, archive.ErrDamaged)
-		require.ErrorContains(t, err, want)
+		require.ErrorContains(t, err, c.want)
 	}
 }

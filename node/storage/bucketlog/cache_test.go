@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -66,4 +67,42 @@ func TestAStandbyTrimsItsLogAndResumesFromItsCheckpoint(t *testing.T) {
 	_, err = OpenCache(log, &countingState{applied: state.saved})
 	require.NoError(t, err)
 	require.EqualValues(t, 15, log.Durable())
+}
+
+// hurtLog is an empty log after a cut, or with damage.
+type hurtLog struct {
+	replica.Log
+	short  bool
+	damage []replica.LogDamage
+}
+
+func (hurtLog) Base() (uint64, uint64)        { return 0, 0 }
+func (hurtLog) LastIndex() (uint64, error)    { return 0, nil }
+func (hurtLog) StoreLogs([]*raft.Log) error   { return nil }
+func (hurtLog) DeleteRange(_, _ uint64) error { return nil }
+func (l hurtLog) Damage() []replica.LogDamage { return l.damage }
+func (l hurtLog) Recovered() (uint64, bool)   { return 0, l.short }
+
+func TestAStandbyRefusesACacheThatHasLostAnything(t *testing.T) {
+	for _, log := range []hurtLog{{short: true}, {damage: []replica.LogDamage{{First: 1, OpenEnd: true}}}} {
+		_, err := OpenCache(log, &countingState{})
+		require.Error(t, err, "%+v", log)
+	}
+}
+
+func TestAStandbyAppliesOnlyCommandsThatItsStateLacks(t *testing.T) {
+	state := &countingState{}
+	cache, err := OpenCache(hurtLog{}, state)
+	require.NoError(t, err)
+	state.applied = 2 // as after a restore
+	for i, c := range []struct {
+		kind    raft.LogType
+		applied uint64
+	}{{raft.LogCommand, 2}, {raft.LogCommand, 2}, {raft.LogCommand, 3}, {raft.LogConfiguration, 3}} {
+		e := bucket.Entry{Index: uint64(i + 1), Term: 7, Type: uint8(c.kind)}
+		require.NoError(t, cache.Append([]bucket.Entry{e}))
+		require.Equal(t, c.applied, state.applied)
+		index, term := cache.Last()
+		require.Equal(t, []uint64{e.Index, e.Term}, []uint64{index, term})
+	}
 }

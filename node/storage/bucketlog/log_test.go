@@ -91,3 +91,48 @@ func TestTheLastEntryIsAcknowledgedOnlyWhenItIsInTheBucket(t *testing.T) {
 		})
 	}
 }
+
+func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &memStore{}
+		l := newHolder(t, store)
+		require.NoError(t, l.CheckLease(l.Writer.Tenure()))
+		require.ErrorIs(t, l.CheckLease(l.Writer.Tenure()+1), errAway)
+
+		store.away.Store(true)
+		time.Sleep(l.Writer.Tenure() - stalledAfter)
+		require.NoError(t, l.CheckWrite())
+		time.Sleep(1)
+		require.ErrorIs(t, l.CheckWrite(), errAway, "an idle holder notices the outage")
+		require.ErrorIs(t, l.CheckLease(time.Millisecond), errAway)
+	})
+}
+
+func TestAHolderWhoseWriterHasEndedAdmitsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newHolder(t, &memStore{})
+		l.Writer.Close()
+		require.ErrorIs(t, l.CheckWrite(), bucket.ErrClosed)
+		require.ErrorIs(t, l.CheckLease(time.Millisecond), bucket.ErrClosed)
+	})
+}
+
+func TestAStandbyGetsEachEntryOfABatchAsTheHolderStoredIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &memStore{}
+		l := newHolder(t, store)
+		batch := []*raft.Log{
+			{Index: 1, Term: 2, Type: raft.LogCommand, Data: []byte("event")},
+			{Index: 2, Term: 3, Type: raft.LogConfiguration, Data: []byte("members")},
+		}
+		require.NoError(t, l.StoreLogs(batch))
+		require.EqualValues(t, 2, l.Durable())
+		require.NoError(t, l.Writer.Release(t.Context()))
+		standby := newHolder(t, store)
+		for _, want := range batch {
+			var got raft.Log
+			require.NoError(t, standby.GetLog(want.Index, &got))
+			require.Equal(t, *want, got)
+		}
+	})
+}
