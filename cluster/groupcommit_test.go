@@ -204,3 +204,22 @@ func TestQueuedProposalsFailDefinitelyWhenTheTenureEnds(t *testing.T) {
 		require.True(t, g.idle())
 	})
 }
+
+func TestAProposalSucceedsOnlyWithAResultOfItsOwn(t *testing.T) {
+	finish := func(response any) (first, second proposalResult) {
+		var batch []*proposal
+		for range 2 {
+			batch = append(batch, &proposal{done: make(chan proposalResult, 1), leave: func() {}})
+		}
+		f := &fakeFuture{done: make(chan error, 1), response: response}
+		f.done <- nil
+		new(groupCommit).finish(batch, f)
+		return <-batch[0].done, <-batch[1].done
+	}
+	first, second := finish([][]byte{{1}, {2}})
+	require.Equal(t, []proposalResult{{result: []byte{1}}, {result: []byte{2}}}, []proposalResult{first, second})
+	for _, response := range []any{nil, errPast, [][]byte{{1}}, [][]byte{{1}, {2}, {3}}} {
+		first, second = finish(response)
+		require.Equal(t, []Outcome{Unknown, Unknown}, []Outcome{first.err.Outcome, second.err.Outcome}, "%v", response)
+	}
+}

@@ -95,3 +95,25 @@ func TestALeaderNeverTakesTheReportOfANewDiskForThatOfTheOldOne(t *testing.T) {
 	_, ok = reports.ofVoter("n2@new")
 	require.True(t, ok)
 }
+
+func TestARemovedNodeCannotTalkItsWayBackIn(t *testing.T) {
+	for name, c := range map[string]struct {
+		heard   []helloAnswer
+		removed bool
+	}{
+		"by its own word":              {[]helloAnswer{says("n4", 9, "n4")}, true},
+		"by another removed node's":    {[]helloAnswer{says("n5", 9, "n4")}, true},
+		"by members that are no newer": {[]helloAnswer{says("n2", 5, "n4")}, true},
+		"by a minority":                {[]helloAnswer{says("n2", 6, "n4"), says("n3", 7), says("n6", 7)}, true},
+		"by a member that is ahead":    {[]helloAnswer{says("n2", 6, "n4")}, false},
+	} {
+		r := newStoreBench(t, t.TempDir()).replica(t)
+		require.NoError(t, r.Peers.Configure(raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}, 5))
+		cfg := Config{NodeID: "n1", RemovedNodes: func() []string { return []string{"n4", "n5"} }}
+		n := &network{base: &base{cfg: cfg, replica: r, view: &view{}}}
+		for _, a := range c.heard {
+			n.heard.note(a.hello)
+		}
+		require.Equal(t, c.removed, n.isRemoved("n4"), name)
+	}
+}

@@ -22,6 +22,7 @@ func TestDemotedNodeKeepsItsEmittersUntilItsLeaseExpires(t *testing.T) {
 	const ttl = 2 * time.Second
 	g.look(now)
 	g.grant("n2", true, now, ttl)
+	g.grant("n1", true, now, ttl)
 	voters := map[string]bool{"n1": true}
 	require.Equal(t, []string{"n2"}, g.outlasts(voters, now.Add(ttl-1)))
 	require.False(t, g.withoutVote("n2", now.Add(ttl-1)))

@@ -8,7 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/bubble"
 )
 
 func TestAVoterInDoubtVotesOnlyForTheBestLogOfAllVoters(t *testing.T) {
@@ -48,5 +50,46 @@ func TestAVoterInDoubtVotesOnlyForTheBestLogOfAllVoters(t *testing.T) {
 			err := v.mayVote(replica.Position{Index: 50, Term: 3})
 			require.Equal(t, c.votes, err == nil, "another voter %s: %v", name, err)
 		}
+	})
+}
+
+func TestANodeAnswersForRaftOnlyWhatItsDoubtOrItsDurableLogDecides(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single, n.cfg.GossipAddr, n.cfg.Seeds = true, "", nil
+		n.start()
+		awaitLeader(t, n)
+		term := n.c.Status().Term
+
+		// The filter gets a replica of its own, which no running goroutine changes.
+		b := newStoreBench(t, t.TempDir())
+		b.fill(t, 1, 50, 3)
+		own := *n.c.base
+		own.replica = b.replica(t)
+		own.replica.Log = hraft.NewLogStore(&halfDurable{memLog: b.log, end: 49})
+		c := &Cluster{base: &own, votes: &voteGuard{base: &own}}
+		filter := func(request any) *raft.RPCResponse {
+			answer := make(chan raft.RPCResponse, 1)
+			if !c.filterRPC(raft.RPC{Command: request, RespChan: answer}) {
+				return nil
+			}
+			return new(<-answer)
+		}
+		install := func(term, label, labelTerm uint64) *raft.RPCResponse {
+			return filter(&raft.InstallSnapshotRequest{Term: term, LastLogIndex: label, LastLogTerm: labelTerm})
+		}
+		require.True(t, install(term, 49, 3).Response.(*raft.InstallSnapshotResponse).Success)
+		require.ErrorIs(t, install(term, 50, 3).Error, errUnsynced)
+		require.Nil(t, install(term, 49, 4), "another entry has that index")
+		require.Nil(t, install(term-1, 49, 3), "a deposed leader gets no success")
+
+		require.Nil(t, filter(&raft.TimeoutNowRequest{}))
+		require.NoError(t, own.replica.Doubt.Raise(0, "a test"))
+		require.ErrorIs(t, filter(&raft.TimeoutNowRequest{}).Error, hraft.ErrMuzzled)
+		vote := filter(&raft.RequestVoteRequest{Term: 9, LastLogIndex: 60, LastLogTerm: 2})
+		require.False(t, vote.Response.(*raft.RequestVoteResponse).Granted)
+		preVote := filter(&raft.RequestPreVoteRequest{Term: 9, LastLogIndex: 60, LastLogTerm: 2})
+		require.False(t, preVote.Response.(*raft.RequestPreVoteResponse).Granted)
 	})
 }

@@ -175,3 +175,55 @@ func TestRewritingMovesDamageToTheQuarantine(t *testing.T) {
 	require.Equal(t, []string{record(3).ID}, slices.Collect(maps.Keys(latest(t, v))))
 	require.Equal(t, strings.SplitAfter(damaged, "\n")[1], read(t, fsys, quarantineName))
 }
+
+// A caller does not repeat what has succeeded, so a success must survive a power cut whichever step failed.
+func TestAVolumeReportsSuccessOnlyForWhatIsDurable(t *testing.T) {
+	for name, c := range map[string]struct {
+		act  func(*Volume) error
+		want []int
+	}{
+		"update": {func(v *Volume) error {
+			return v.Update(t.Context(), []Change{{ID: record(1).ID, Resolved: true}, {ID: record(3).ID, Resolved: true}})
+		}, []int{2}},
+		"prune": {func(v *Volume) error {
+			_, err := v.Prune(t.Context(), func(string) bool { return false }, func(r *Record) bool { return r.Seq == 2 })
+			return err
+		}, []int{2}},
+		"rebuild": {func(v *Volume) error { _, err := v.Rebuild(t.Context(), seq(record(4))); return err }, []int{1, 2, 3, 4}},
+		"merge":   {func(v *Volume) error { return v.locked(v.compact) }, []int{1, 2, 3}},
+	} {
+		for failing, steps := 1, 1; failing <= steps; failing++ {
+			disk := memfs.New()
+			fsys := errfs.Wrap(disk, nil)
+			v := open(t, fsys)
+			for _, batch := range [][]Record{records(1, 2), records(3, 3)} {
+				require.NoError(t, errors.Join(v.Append(t.Context(), batch), v.locked(v.sealActive)))
+			}
+			steps = 0
+			fsys.Set(func(op errfs.Op) error {
+				if !op.Kind.Mutates() {
+					return nil
+				}
+				if steps++; steps == failing {
+					return errors.New("disk")
+				}
+				return nil
+			})
+			err := c.act(v)
+			fsys.Set(nil)
+			if steps == failing {
+				steps++ // there may be a further step
+			}
+			if err != nil {
+				require.NoError(t, c.act(v), "%s after a fault at step %d", name, failing)
+				require.Len(t, latest(t, v), len(c.want), "%s after a fault at step %d", name, failing)
+				continue
+			}
+			var got []int
+			for _, r := range latest(t, open(t, disk.CrashClone(0, 0))) {
+				got = append(got, int(r.Seq))
+			}
+			require.ElementsMatch(t, c.want, got, "%s with a fault at step %d", name, failing)
+		}
+	}
+}

@@ -47,6 +47,13 @@ func (l *fakeLog) GetLog(index uint64, e *raft.Log) error {
 	return nil
 }
 
+func (l *fakeLog) SizeFrom(uint64) int64 { return 0 }
+
+func (l *fakeLog) StoreLogs(entries []*raft.Log) error {
+	l.last, l.term = l.last+uint64(len(entries)), entries[0].Term
+	return nil
+}
+
 func (l *fakeLog) LeaveHoles(index uint64) error {
 	for i, d := range l.damage {
 		l.damage[i].Hole = !d.OpenEnd && d.Last <= index

@@ -68,8 +68,10 @@ func TestTheFloorReleasesNoEntryThatAnyoneNeeds(t *testing.T) {
 		x, err := s.Floor.Export(func() error { return nil })
 		require.NoError(t, err)
 		require.Equal(t, []uint64{10, 1, 40, 1}, []uint64{x.Base, x.BaseTerm, x.Index, x.Term})
-		_, sent, err := s.Open(s.Newest().ID)
+		log.term = 7
+		label, sent, err := s.Open(s.Newest().ID)
 		require.NoError(t, err)
+		require.Equal(t, []uint64{20, 7}, []uint64{label.Index, label.Term}, "the entry before the first needed one")
 		sent.(*Reader).Assign("n2")
 		require.NoError(t, sent.Close())
 
@@ -95,6 +97,7 @@ func TestTheFloorReleasesNoEntryThatAnyoneNeeds(t *testing.T) {
 		floorIs(0, "the log is catching up")
 		require.NoError(t, errors.Join(s.ForgetMarker(), s.Retire(40)))
 		require.Equal(t, []uint64{40}, indexes(s))
+		require.Nil(t, s.Pending())
 		floorIs(0, "a single snapshot")
 	})
 }
@@ -179,4 +182,28 @@ func TestAStoreTakesNoSnapshotThatLeadsBackwards(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, sink.(*Sink).Local(60, 1, frozen))
 	require.ErrorIs(t, sink.Close(), ErrBackwards, "frozen before the installation")
+}
+
+func TestATransferHoldsTheFloorUntilItsReceiverHasStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := storeOver(t, &spanLog{last: 50, term: 1}, &needyState{floor: 21})
+		stalled := make(chan string, 1)
+		s.Floor.Stalled = func(peer string) { stalled <- peer }
+		_, sent, err := s.Open(s.Newest().ID)
+		require.NoError(t, err)
+		defer sent.Close()
+		pinnedAfter := func(d time.Duration) bool {
+			time.Sleep(d)
+			s.Floor.Advance()
+			return s.Floor.Pinned() > 0
+		}
+		require.True(t, pinnedAfter(time.Hour), "the transfer has not begun")
+		sent.(*Reader).Assign("n2")
+		require.True(t, pinnedAfter(pinPatience))
+		_, err = sent.Read(make([]byte, 1))
+		require.NoError(t, err)
+		require.True(t, pinnedAfter(pinPatience))
+		require.False(t, pinnedAfter(1))
+		require.Equal(t, "n2", <-stalled)
+	})
 }

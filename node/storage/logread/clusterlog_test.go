@@ -68,3 +68,11 @@ func TestAMemberServesNoEntryThatItHasNotApplied(t *testing.T) {
 	require.NoError(t, l.GetLog(20, new(raft.Log)))
 	require.ErrorContains(t, l.GetLog(21, new(raft.Log)), "not applied")
 }
+
+func TestTheClustersLogBeginsWhereTheLongestReachableOneDoes(t *testing.T) {
+	for want, others := range map[uint64]peers{10: {0, 12}, 6: {0, 6, 8}} {
+		first, err := NewClusterLog("self", fromLog(10), spanState{}, others).FirstIndex()
+		require.NoError(t, err)
+		require.Equal(t, want, first)
+	}
+}

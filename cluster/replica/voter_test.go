@@ -1,0 +1,82 @@
+package replica
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
+)
+
+func TestANodeNeverVotesUnderItsOldIDWithAnOldOrLostVoteStore(t *testing.T) {
+	for name, c := range map[string]struct {
+		certified, alone, lost bool
+		renews                 bool
+	}{
+		"old":                   {certified: true, renews: true},
+		"lost":                  {certified: true, lost: true, renews: true},
+		"old, without TLS":      {},
+		"lost, without TLS":     {lost: true},
+		"old, as the only one":  {certified: true, alone: true},
+		"lost, as the only one": {certified: true, alone: true, lost: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := Config{Dir: datadir.On(nil, t.TempDir()), NodeID: "n1", Name: "test", Certified: c.certified, Logger: slog.New(slog.DiscardHandler)}
+			log := &fakeLog{}
+			r, err := Open(cfg, log, &fakeState{})
+			require.NoError(t, err)
+			old := r.VoterID()
+			members := []string{old, "n2", "n3"}
+			if c.alone {
+				members = members[:1]
+			}
+			require.NoError(t, r.Bootstrap(members))
+			require.Empty(t, r.Identity.Get().Bootstrap)
+			require.NoError(t, errors.Join(r.RaiseTerm(2), r.RaiseTerm(1)))
+			log.term = 2
+			require.NoError(t, errors.Join(r.CheckTerm(), r.Close()))
+
+			log.term = 3
+			if c.lost {
+				require.NoError(t, cfg.Dir.Remove(hraft.StableName))
+			}
+			if r, err = Open(cfg, log, &fakeState{}); err == nil {
+				defer r.Close()
+				err = r.CheckTerm()
+			}
+			if !c.renews {
+				require.ErrorIs(t, err, datadir.ErrDamaged)
+				return
+			}
+			require.NoError(t, err)
+			saved, err := ReadIdentity(cfg.Dir, "n1", "test")
+			require.NoError(t, err)
+			require.NotContains(t, []string{old, ""}, saved.Get().Voter)
+			term, err := r.Stable.GetUint64([]byte("CurrentTerm"))
+			require.NoError(t, err)
+			require.EqualValues(t, 3, term)
+		})
+	}
+}
+
+func TestANameLeadsToTheVoterIDThatItselfReportedTheLastStart(t *testing.T) {
+	b := replicaOf(t, &fakeLog{}, 0, 0).Peers
+	b.certified = true
+	renewed := Peer{ID: "n2", Voter: peer.NewVoterID("n2"), Directory: fixedID(3), Incarnation: 6}
+	require.NoError(t, b.UpdateFirstHand(renewed))
+	require.NoError(t, b.UpdateFirstHand(Peer{ID: "n2", Directory: fixedID(2), Incarnation: 5}))
+	b.UpdateSecondHand(Peer{ID: "n2", Voter: peer.NewVoterID("n2"), Incarnation: 99})
+	current, ok := b.Get("n2")
+	require.True(t, ok)
+	require.Equal(t, renewed, current)
+
+	for _, at := range []int64{7, 8} {
+		require.NoError(t, b.NoteReplacement(renewed.Voter, at))
+	}
+	current, _ = b.Voter(renewed.Voter)
+	require.EqualValues(t, 7, current.TookOver, "a replay of the change does not renew its time")
+}

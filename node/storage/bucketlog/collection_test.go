@@ -1,0 +1,32 @@
+package bucketlog
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster"
+	"penstock/wal/bucket"
+)
+
+func TestAHolderUploadsASnapshotOnlyWhenItIsReadyAndHasAReason(t *testing.T) {
+	for name, c := range map[string]struct {
+		status  cluster.Status
+		mayFree time.Duration
+		due     bool
+	}{
+		"nothing new":               {cluster.Status{Ready: true, Horizon: 1}, -1, false},
+		"a newer snapshot":          {cluster.Status{Ready: true, SnapshotIndex: 1}, 1, true},
+		"not ready":                 {cluster.Status{SnapshotIndex: 1}, 1, false},
+		"an unpacked entry is gone": {cluster.Status{Ready: true, BaseIndex: 1}, 1, true},
+		"packs can go":              {cluster.Status{Ready: true, Horizon: 2}, -1, true},
+		"packs can go, but later":   {cluster.Status{Ready: true, Horizon: 2}, 1, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			collection := Collection{collector: &bucket.Collector{}, mayFree: time.Now().Add(c.mayFree)}
+			require.Equal(t, c.due, collection.snapshotDue(c.status), name)
+		})
+	}
+}

@@ -1,0 +1,123 @@
+package logread
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+)
+
+// Two channels share entries, so their carried runs have the same numbers, and repeats leave gaps in the positions.
+func TestAReaderFindsEachCarriedEventAsItWasFromAnyStart(t *testing.T) {
+	b := testbed.New(t)
+	channels := []uint64{b.Put(stuck("one")).Index, b.Put(stuck("two")).Index}
+	for i := range 3 {
+		id := func(s string) string { return fmt.Sprint(s, i) }
+		b.Commit(b.Request("one", id("a"), id("a"), id("b"), id("c")), b.Request("two", id("x"), id("y"), id("z")))
+		b.Advance(time.Millisecond)
+	}
+	type seen struct {
+		id    string
+		at    event.Position
+		stamp int64
+	}
+	see := func(it Item) seen {
+		e, err := it.Request.Event(it.I)
+		require.NoError(t, err)
+		return seen{e.ID, it.Position(), it.Request.StampOf(it.I)}
+	}
+	numbered := func(channelIndex, from uint64) (all []seen) {
+		applied, _ := b.Machine.Applied()
+		require.NoError(t, New(b.Log, b.Machine, cacheBytes).Numbered(t.Context(), channelIndex, from, applied, nil, func(n Numbered) bool {
+			require.Equal(t, from+uint64(len(all)), n.Seq)
+			all = append(all, see(n.Item))
+			return true
+		}))
+		return all
+	}
+	before := [][]seen{numbered(channels[0], 1), numbered(channels[1], 1)}
+
+	carried, _ := b.Machine.Applied()
+	// Each channel gets runs of four events, and all runs share one entry.
+	var carries []command.Command
+	for _, x := range b.Machine.NeededBelow(carried+1, 256) {
+		for first := x.First; first <= x.Last; first += 4 {
+			c := command.Carry{ChannelIndex: x.ChannelIndex, First: first, Old: x.Location}
+			var events event.Joiner
+			require.NoError(t, New(b.Log, b.Machine, cacheBytes).Numbered(t.Context(), x.ChannelIndex, first, carried, nil, func(n Numbered) bool {
+				require.NoError(t, events.Add(n.Request.Request, n.I))
+				c.Spans = append(c.Spans, command.Span{Position: n.Position(), Count: 1, Stamp: n.Request.StampOf(n.I)})
+				return n.Seq < min(first+3, x.Last)
+			}))
+			c.Body = events.Encode(x.ChannelIndex)
+			carries = append(carries, c)
+		}
+	}
+	location, _ := b.Commit(carries...)
+	b.Commit(b.Request("one", "later"), b.Request("two", "later"))
+	b.Log.(*testbed.MemLog).DropBefore(carried + 1)
+	applied, _ := b.Machine.Applied()
+	r := New(b.Log, b.Machine, cacheBytes)
+
+	for c, channelIndex := range channels {
+		want := append(before[c], numbered(channelIndex, uint64(len(before[c])+1))...)
+		require.Len(t, want, len(before[c])+1)
+		var next event.Position
+		for i, e := range want {
+			require.Equal(t, want[i:], numbered(channelIndex, uint64(i+1)))
+			it, err := r.At(channelIndex, e.at)
+			require.NoError(t, err)
+			require.Equal(t, e, see(it))
+
+			var rest, step []seen
+			_, err = r.Scan(t.Context(), channelIndex, e.at, applied, func(it Item) bool { rest = append(rest, see(it)); return true })
+			require.NoError(t, err)
+			require.Equal(t, want[i:], rest)
+			next, err = r.Resume(t.Context(), channelIndex, next, applied, func(it Item) bool { step = append(step, see(it)); return false })
+			require.NoError(t, err)
+			require.Equal(t, []seen{e}, step)
+		}
+	}
+
+	other := before[1][0].at
+	_, err := r.At(channels[0], other)
+	require.ErrorAs(t, err, new(*GoneError), "the next carried event does not stand in")
+	_, err = r.Scan(t.Context(), channels[0], other, applied, func(Item) bool { return true })
+	require.ErrorAs(t, err, new(*GoneError))
+
+	require.NoError(t, b.Log.StoreLogs([]*raft.Log{LostEntry(location, 1)}))
+	r = New(b.Log, b.Machine, cacheBytes)
+	_, err = r.At(channels[1], other)
+	require.Equal(t, &LostError{Index: location}, err)
+	all, _ := shown(t, r, channels[1], other, applied)
+	require.Len(t, all, 1, "a scan goes on after the lost copies")
+}
+
+// stuck returns a channel whose events stay needed.
+func stuck(name string) spec.Channel {
+	c := channel(name)
+	c.Emitters = []spec.Emitter{{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}, Batch: spec.Batch{Events: 2, Linger: spec.Duration(time.Minute)}}}
+	return c
+}
+
+func TestAReaderFindsNoEventAtARejectedOrUnusedPosition(t *testing.T) {
+	b := testbed.New(t)
+	c := b.Put(channel("orders"))
+	index, _ := b.Commit(b.Request("orders", "a", "a"), b.Request("orders", "b"))
+	r := New(b.Log, b.Machine, cacheBytes)
+	for ordinal, exists := range []bool{true, false, true, false} {
+		at := event.Position{Index: index, Ordinal: uint32(ordinal)}
+		it, err := r.At(c.Index, at)
+		require.Equal(t, exists, err == nil, "%s", at)
+		if exists {
+			require.Equal(t, at, it.Position())
+		}
+	}
+}
