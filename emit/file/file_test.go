@@ -161,6 +161,8 @@ func TestLeftoversOfAnEarlierProcessAreRemovedAndNothingElse(t *testing.T) {
 		"." + id + "~n2~aaaaaaaaaaaa" + tmpSuffix,   // another node's, on shared storage
 		"." + id + "~n1~" + run + tmpSuffix,         // this process's, of another emitter with the same directory
 		"." + id + "~x.n1~aaaaaaaaaaaa" + tmpSuffix, // a node whose name ends like ours
+		"." + id + "~n10~aaaaaaaaaaaa" + tmpSuffix,  // or begins like it
+		id + "~n1~aaaaaaaaaaaa" + tmpSuffix, "." + id + "~n1~notes",
 	}
 	for _, name := range keep {
 		put(name)

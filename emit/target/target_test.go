@@ -105,3 +105,36 @@ func TestRateLimitOnAReplayDelaysOnlyReplays(t *testing.T) {
 		})
 	}
 }
+
+func TestAFailureKeepsItsClassAndOnlyTwoClassesRejectEvents(t *testing.T) {
+	for class, want := range map[delivery.Class]delivery.Class{
+		delivery.ClassPermanent: delivery.ClassPermanent, delivery.ClassPoison: delivery.ClassPoison,
+		delivery.ClassAuth: delivery.ClassAuth, delivery.ClassPoison + 1: delivery.ClassTransient,
+	} {
+		d := &destination{answer: func() sink.Result { return sink.Result{Class: class} }}
+		require.Equal(t, want, admit(New(d, d, Config{}), First).Send(t.Context(), &sink.Batch{}).Class)
+		require.Equal(t, want == delivery.ClassPermanent || want == delivery.ClassPoison, Rejected(want))
+	}
+}
+
+func TestOnlyAnAcceptedRequestShowsThatADestinationWorks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, before := New(nil, nil, Config{Emitter: emitter()}), time.Now().Add(-1)
+		try(g, Manual, sink.Result{Class: delivery.ClassPermanent})
+		require.False(t, g.Status().WorkedSince(before))
+		try(g, Manual, sink.Result{OK: true})
+		status := g.Status()
+		require.True(t, status.WorkedSince(before))
+		require.False(t, status.WorkedSince(time.Now()))
+		status.Open = true
+		require.False(t, status.WorkedSince(before))
+	})
+}
+
+func TestEachKindOfSlownessMakesADestinationUnhealthy(t *testing.T) {
+	now := time.Unix(100, 0)
+	require.True(t, Status{ReplaysAt: now}.Healthy(now))
+	for _, s := range []Status{{Open: true}, {ReplaysAt: now.Add(1)}, {Pace: 1}, {ramping: true}} {
+		require.False(t, s.Healthy(now), "%+v", s)
+	}
+}

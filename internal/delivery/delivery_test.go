@@ -20,3 +20,12 @@ func TestNumbersNeverChange(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnAttemptThatLeavesItsDeliveriesOpenIsNotFinal(t *testing.T) {
+	for _, k := range []Kind{Delivered, Dead, Poison, Lost, Replayed, Discarded, Filtered} {
+		require.True(t, k.Final(), k)
+	}
+	for _, k := range []Kind{Failed, Attempted, ReplayFailed} {
+		require.False(t, k.Final(), k)
+	}
+}
