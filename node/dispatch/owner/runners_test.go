@@ -366,6 +366,8 @@ func TestR09OnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 			{true, func() { c.Emitters[0].Concurrency = 3 }},
 			{true, func() { c.Order = spec.OrderKey }},
 			{true, func() { c.OnKeyFailure = "skip" }},
+			{true, func() { c.Semantics = spec.AtMostOnce }},
+			{true, func() { c.Semantics = spec.AtLeastOnce }},
 			{false, func() { c.Retention.OnUnresolved = "dead_letter" }},
 			{false, func() { c.Retention.MaxUnresolved *= 2 }},
 			{false, func() { c.Types = []string{"t"} }},

@@ -1,0 +1,102 @@
+package routing
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/filter"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+)
+
+// gateOf returns the gate of an emitter with this selection.
+func gateOf(t *testing.T, level uint64, s spec.Selection) (*Gate, *testbed.Bed) {
+	b := testbed.New(t)
+	b.Commit(command.Feature{Level: level})
+	setFilters(b, "")
+	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
+		{Name: "e0", Kind: spec.KindStdout, Types: s.Types, Filter: s.Filter, Draining: s.Draining},
+	}})
+	return NewWorkers().Gate(b.Machine, b.Emitter("c", "e0").EmitterRef), b
+}
+
+const failing = `1 / (size(event.id) - 1) > 0` // for an id of one letter
+
+func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
+	const sent, closed, refused = "sent", "closed", "refused"
+	for _, c := range []struct {
+		level           uint64
+		selection       spec.Selection
+		unsent, foreign string
+	}{
+		{5, spec.Selection{}, sent, sent},
+		{5, spec.Selection{Filter: "false"}, closed, refused},
+		{5, spec.Selection{Types: []string{"other"}}, closed, refused},
+		{4, spec.Selection{Filter: "false"}, refused, refused},
+		{5, spec.Selection{Filter: failing}, refused, refused},
+		{5, spec.Selection{Draining: true}, sent, refused},
+	} {
+		g, _ := gateOf(t, c.level, c.selection)
+		decide := func(d fsm.DeadLetter, invalid bool) string {
+			choice, err := g.Letter(t.Context(), &d, testbed.Event("a"), invalid)
+			require.NoError(t, err)
+			switch {
+			case choice.Filtered:
+				return closed
+			case choice.Refusal != "":
+				return refused
+			}
+			return sent
+		}
+		other := delivery.EmitterRef{ChannelIndex: g.to.ChannelIndex, EmitterIndex: g.to.EmitterIndex + 1}
+		require.Equal(t, []string{sent, sent, c.unsent, c.unsent, c.foreign}, []string{
+			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StateDead}, false),
+			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StatePoison}, false),
+			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StatePoison}, true),
+			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StatePoison, Reason: delivery.FilterFailed + "x"}, false),
+			decide(fsm.DeadLetter{EmitterRef: other, State: fsm.StateDead}, false),
+		}, "%+v", c)
+	}
+}
+
+func TestAGateLetsAJobsEventThroughOnlyIfBothSelectionsMatch(t *testing.T) {
+	selections := []spec.Selection{{}, {Filter: "true"}, {Filter: "false"}, {Types: []string{"other"}}, {Filter: failing}}
+	for i, now := range selections {
+		g, b := gateOf(t, fsm.LevelSelection, now)
+		for k, before := range selections {
+			result, err := g.Event(t.Context(), &fsm.Job{Channel: "c", Types: before.Types, Filter: before.Filter}, testbed.Event("a"))
+			require.NoError(t, err)
+			require.Equal(t, i < 2 && k < 2, result.Verdict == filter.Match, "%+v, then %+v", before, now)
+			require.Equal(t, i == 4 && (k < 2 || k == 4) || k == 4 && i < 2, result.Verdict == filter.Failed, "%+v, then %+v", before, now)
+		}
+		b.Commit(command.ChannelDelete{Name: "c"})
+		_, err := g.Event(t.Context(), &fsm.Job{Channel: "c"}, testbed.Event("a"))
+		require.Error(t, err, "the emitter is gone")
+	}
+}
+
+func TestADrainingEmitterTakesNoInvalidEvent(t *testing.T) {
+	_, b := gateOf(t, fsm.LevelSelection, spec.Selection{Draining: true})
+	e := b.Own(b.Emitter("c", "e0"), "n1")
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion},
+		event.HashKey{1}, []event.Event{testbed.Event("a")}, []bool{true})
+	require.NoError(t, err)
+	b.Commit(command.Request{Body: body})
+	runRound(t, routerOn(b))
+	require.EqualValues(t, 1, b.Emitter("c", "e0").Filtered)
+}
+
+func TestEmittersAtDifferentPlacesDecideTheirOwnEvents(t *testing.T) {
+	r, b := routerWith(t, `event.id == "b"`, "")
+	b.Send("c", "a")
+	setFilters(b, `event.id == "b"`, `event.id == "b"`)
+	b.Send("c", "b", "c")
+	runRound(t, r)
+	require.Equal(t, []uint64{1, 3}, b.Machine.ResolvedOf(b.Emitter("c", "e0").EmitterRef, 1, 3))
+	require.Equal(t, []uint64{3}, b.Machine.ResolvedOf(b.Emitter("c", "e1").EmitterRef, 1, 3))
+}
