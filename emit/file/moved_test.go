@@ -11,6 +11,7 @@ import (
 	"penstock/emit/sink/sinktest"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
+	"penstock/internal/vfs/memfs"
 )
 
 func TestF06AMovedDirectoryIsCreatedAgainWithinTheAttempt(t *testing.T) {
@@ -34,4 +35,12 @@ func TestF06AMovedDirectoryIsCreatedAgainWithinTheAttempt(t *testing.T) {
 		require.FileExists(t, filepath.Join(dir, id+suffix))
 		require.NoFileExists(t, filepath.Join(dir+".done", id+suffix))
 	}
+}
+
+func TestAFileInADirectoryThatWasCreatedAgainSurvivesAPowerCut(t *testing.T) {
+	disk := memfs.New()
+	s := open(t, disk)
+	require.NoError(t, disk.Rename("/data/out", "/data/taken"))
+	require.True(t, s.Deliver(t.Context(), sinktest.Batch(id, "1")).OK)
+	require.NotEmpty(t, content(t, disk.CrashClone(0, 0), id+suffix))
 }

@@ -106,6 +106,16 @@ func TestAnAttemptIsNotMadeIfTheLeaseEndsWhileItsPluginStarts(t *testing.T) {
 	require.Equal(t, "open", b.read("journal"))
 }
 
+// The process before it may have been a version that joins.
+func TestAPluginThatDoesNotJoinBatchesGetsNoJoinedAttempt(t *testing.T) {
+	b := start(t, testplugin.Config{}, spec.Plugin{})
+	b.joins.Store(true)
+	joined := &sink.Batch{ID: "c", First: 1, Last: 1, Joined: true, Deliveries: []sink.Delivery{{Seq: 1, Event: event.Event{ID: "a"}}}}
+	require.True(t, b.Deliver(t.Context(), joined).NotMade)
+	require.Equal(t, "open", b.read("journal"))
+	require.False(t, b.JoinsBatches())
+}
+
 func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
 	b := start(t, testplugin.Config{}, spec.Plugin{})
 	b.channel.Schema = spec.RawJSON(`{}`)

@@ -316,7 +316,8 @@ func (f *FS) MkdirAll(name string, _ fs.FileMode) error {
 		next := d.entries[p]
 		if next == nil {
 			next = newDir()
-			d.entries[p], d.durable[p] = next, next
+			d.change(change{name: p, node: next})
+			d.syncNames()
 		}
 		if !next.dir {
 			return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrExist}
@@ -363,11 +364,15 @@ func (f *FS) SyncDir(name string) error {
 	if n == nil || !n.dir {
 		return notExist("fsync", name)
 	}
+	n.syncNames()
+	return nil
+}
+
+func (n *node) syncNames() {
 	for _, ch := range n.pending {
 		ch.apply(n.durable)
 	}
 	n.pending = nil
-	return nil
 }
 
 // Lock implements vfs.FS.
