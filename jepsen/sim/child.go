@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime/pprof"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -67,26 +68,38 @@ func playChild(dir string) {
 }
 
 // awaitResult also ends a run whose virtual time stands still: a goroutine spins, or waits for a mutex that is never
-// released. A slow machine is not mistaken for that, because it wakes this loop late as well.
+// released. The first uses much CPU and the second none, so a busy machine is not mistaken for either.
 func awaitResult(played <-chan func() result, beats *atomic.Int64) result {
-	for last, still := int64(-1), 0; still < 300; still++ {
+	for last, still, since := int64(-1), 0, cpuTime(); ; still++ {
 		select {
 		case judge := <-played:
 			return judge()
-		case <-time.After(100 * time.Millisecond):
+		case <-time.After(time.Second):
 		}
 		if now := beats.Load(); now != last {
-			last, still = now, 0
+			last, still, since = now, 0, cpuTime()
+		}
+		if used := cpuTime() - since; used > 30*time.Second || still >= 30 && used < time.Duration(still)*time.Millisecond {
+			break
 		}
 	}
 	must(pprof.Lookup("goroutine").WriteTo(os.Stderr, 2))
 	return result{Broken: "progress", Why: []string{fmt.Sprintf("virtual time stands still at %d s; output.log has the goroutines", beats.Load())}}
 }
 
+func cpuTime() time.Duration {
+	var use syscall.Rusage
+	must(syscall.Getrusage(syscall.RUSAGE_SELF, &use))
+	return time.Duration(use.Utime.Nano() + use.Stime.Nano())
+}
+
 // judge runs outside the bubble. After a failure it saves the whole evidence, and the harness's timeline page.
 func (r *run) judge(in check.Input, virtual time.Duration) result {
 	verdict := check.Judge(in)
 	res := result{Broken: firstBroken(verdict), Why: verdict.Why, Virtual: virtual, Steps: map[string]int{}, Passed: map[string]int{}}
+	if i := slices.IndexFunc(res.Why, func(why string) bool { return strings.HasPrefix(why, res.Broken+" ") }); i > 0 {
+		res.Why[0], res.Why[i] = res.Why[i], res.Why[0]
+	}
 	for _, c := range verdict.Checks {
 		if res.Passed[c.Name] = 0; c.Status == check.Pass {
 			res.Passed[c.Name] = 1
