@@ -1,6 +1,6 @@
 # make build           bin/penstock and bin/penstock-connect; build-core leaves the connectors out
 # make demo            three nodes, a few thousand events, and a killed leader
-# make test            package tests with the race detector, and one path through each feature
+# make test            package tests with the race detector, one path through each feature, and a minute of simulation
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
 # make test-connect    the connectors against real servers; test-systems includes it
 # make test-kubernetes the drill and the Kubernetes manual on real kubelets, in about 20 minutes
@@ -64,7 +64,7 @@ deps:
 # The binary for the second kind is built meanwhile, in the time that the first leaves idle.
 test: deps fmt bin/report
 	nice -n 19 $(MAKE) build-core & $(MAKE) unit THEN_LIST=; status=$$?; wait; \
-		[ $$status = 0 ] && $(MAKE) -o bin/report e2e THEN_LIST=; $(THEN_LIST)
+		[ $$status = 0 ] && $(MAKE) -o bin/report e2e THEN_LIST= && $(MAKE) sim FOR=1m ARGS='-from 1 -totals=false'; $(THEN_LIST)
 
 # A test belongs here if it calls systems.Only.
 test-systems: deps receiver-deps build bin/promtool bin/prometheus bin/report
