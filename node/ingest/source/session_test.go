@@ -322,7 +322,7 @@ func TestABatchThatDidNotCommitIsNotAcknowledged(t *testing.T) {
 		"it has moved":     func(r *rig) error { r.move("n2"); return nil },
 		"it was removed":   func(r *rig) error { r.put(); return nil },
 		"a late batch of an earlier process came first": func(r *rig) error {
-			late := command.SourceRequest{Source: r.info().Index, Epoch: r.info().Epoch, After: r.info().LastRequest, ID: 7}
+			late := command.SourceRequest{Source: r.info().Index, Epoch: r.info().Epoch, After: r.info().LastRequest, ID: r.info().LastRequest + 1}
 			late.Body = r.Request("c").Body
 			r.Commit(late)
 			return nil
