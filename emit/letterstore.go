@@ -30,7 +30,8 @@ type LetterStore interface {
 	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
 	// Stamp returns the cluster's time of the last applied entry.
 	Stamp() int64
-	// Find looks up an id. The state is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound.
+	// Find looks up an id. The state is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound. The first two
+	// come with the letter.
 	Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error)
 	// Siblings returns the open letters that were sent together with the Shared letter l and have its state
 	// (dead or poison). The result includes l and is in ascending order.

@@ -70,13 +70,18 @@ func (r *Replayer) replayIDs(ctx, open context.Context, request replayGroup, ids
 // findGroups returns the groups to replay, in log order. It answers the ids that cannot be replayed.
 func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []string) (groups []replayGroup) {
 	taken, unread := map[string]bool{}, "" // taken ids are handled already, possibly as siblings
+	var running []replayGroup
 	for _, id := range ids {
 		if taken[id] {
 			continue
 		}
-		letters, err := r.lettersOf(ctx, request, id)
+		letters, inProgress, err := r.lettersOf(ctx, request, id)
 		var found []replayGroup
-		if len(letters) > 0 {
+		if g := request; inProgress {
+			g.letters = letters
+			err = g.outline(ctx)
+			running = append(running, g)
+		} else if len(letters) > 0 {
 			found, err = request.choose(ctx, letters)
 		}
 		for _, l := range append(letters, OpenLetter{ID: id}) {
@@ -94,17 +99,36 @@ func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []st
 		return nil
 	}
 	slices.SortFunc(groups, func(a, b replayGroup) int { return cmp.Compare(a.letters[0].Seq, b.letters[0].Seq) })
-	return groups
+	return r.leaveOutBehindRunning(groups, running)
+}
+
+// leaveOutBehindRunning answers the groups that would overtake a requested letter which another replay is sending.
+func (r *Replayer) leaveOutBehindRunning(groups, running []replayGroup) []replayGroup {
+	return slices.DeleteFunc(groups, func(g replayGroup) bool {
+		lanes := LaneKeys(r.cfg.Order, g.batch.Deliveries)
+		for _, before := range running {
+			shared := slices.ContainsFunc(LaneKeys(r.cfg.Order, before.batch.Deliveries), func(lane uint64) bool { return slices.Contains(lanes, lane) })
+			if shared && before.batch.First < g.batch.First {
+				g.all(ReplayNotDelivered, fmt.Sprintf("not sent: %v dead letter %s, which is not delivered yet", ErrBehind, before.letters[0].ID))
+				running = append(running, g)
+				return true
+			}
+		}
+		return false
+	})
 }
 
 // lettersOf returns the letters to replay for an id. It answers an id that may not be replayed. The state machine checks
 // the same for a claim, but a dry run makes no claim.
-func (r *Replayer) lettersOf(ctx context.Context, request replayGroup, id string) ([]OpenLetter, error) {
+func (r *Replayer) lettersOf(ctx context.Context, request replayGroup, id string) (_ []OpenLetter, inProgress bool, err error) {
 	l, state, err := r.deps.Letters.Find(ctx, id)
 	refusal := ReplayStatus{ID: id, State: ReplayForbidden}
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, false, err
+	case state == delivery.LetterInProgress:
+		request.report(ReplayStatus{ID: id, State: ReplayInProgress})
+		return []OpenLetter{l}, true, nil
 	case state != delivery.LetterOpen:
 		refusal.State = stateOf(state)
 	case r.cfg.Semantics == spec.AtMostOnce:
@@ -114,12 +138,12 @@ func (r *Replayer) lettersOf(ctx context.Context, request replayGroup, id string
 	default:
 		all, err := r.together(ctx, l)
 		if !errors.Is(err, errResolved) {
-			return all, err
+			return all, false, err
 		}
 		refusal.State = ReplayResolved
 	}
 	request.report(refusal)
-	return nil, nil
+	return nil, false, nil
 }
 
 var errResolved = errors.New("the dead letter is already resolved")

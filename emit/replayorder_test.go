@@ -212,3 +212,36 @@ func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAHeldKey(t *testing.T) {
 		require.Equal(t, 1, g.open())
 	})
 }
+
+func TestTheScheduleRetriesALetterBeforeOneThatCannotBeRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(3)
+		g.unreadable = 3
+		down := true
+		w.deliver = func(_ context.Context, b *Batch) Result {
+			if b.First == 1 && down {
+				return transient()
+			}
+			return Result{OK: true}
+		}
+		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderKey })
+		after := r.scan(t.Context(), 0)
+		down = false
+		for range 20 {
+			after = r.scan(t.Context(), after)
+		}
+		require.Equal(t, 1, g.open(), "only the unreadable one")
+	})
+}
+
+func TestAReplayByIDDoesNotOvertakeAnIDThatAnotherReplayHas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(2)
+		g.change(func(l *grave) { l.holder, l.underWay = [16]byte{9}, true }, 1) // such as a replay with --to
+		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
+		all, err := r.Replay(t.Context(), operator, []string{"id1", "id2"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []ReplayState{ReplayInProgress, ReplayNotDelivered}, states(all))
+		require.Empty(t, w.order())
+	})
+}

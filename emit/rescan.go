@@ -101,7 +101,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			}
 			if err := g.outline(ctx); err != nil { // any later letter might have its key
 				r.log.Warn("scheduled replay stopped", "id", g.letters[0].ID, "error", err)
-				return after
+				return 0 // the next scan must reach the letters before it
 			}
 			lanes := LaneKeys(r.cfg.Order, g.batch.Deliveries)
 			if !wrapped && last <= start || !whole || s.tooEarly(&g) || g.replay.blockerOf(lanes) != "" {

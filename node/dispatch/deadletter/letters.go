@@ -149,7 +149,8 @@ func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, deli
 	case !f.Open || f.Letter.EmitterIndex != l.info.EmitterIndex || f.Letter.ChannelIndex != l.info.ChannelIndex:
 		return emit.OpenLetter{}, delivery.LetterNotFound, nil
 	case f.Letter.Claimed:
-		return emit.OpenLetter{}, delivery.LetterInProgress, nil
+		x, err := l.letterOf(&f.Letter)
+		return x, delivery.LetterInProgress, err
 	default:
 		x, err := l.letterOf(&f.Letter)
 		return x, delivery.LetterOpen, err
