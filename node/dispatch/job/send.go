@@ -59,12 +59,12 @@ func (s supplier) Ready() (err error) {
 	if j, _ := s.machine.Job(s.job.ID); j.State != command.JobRunning {
 		return errors.New("the job does not run")
 	}
-	if !s.job.Resolves() {
+	if s.job.FromLog {
 		return nil
 	}
 	s.batch.Deliveries = slices.DeleteFunc(s.batch.Deliveries, func(d emit.Delivery) bool {
 		letter, open := s.machine.DeadLetterOf(s.job.EmitterRef, d.Seq)
-		if letter.Claimed {
+		if letter.Claimed && s.job.Resolves() {
 			err = errors.New("a replay that began before the job has the dead letter")
 		}
 		return !open
