@@ -8,8 +8,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -49,7 +51,7 @@ type options struct {
 func parse(args []string, out io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("sim", flag.ContinueOnError)
 	f.SetOutput(out)
-	f.DurationVar(&o.time, "for", time.Minute, "start no run after this time")
+	f.DurationVar(&o.time, "for", time.Minute, "start no run after this time; -runs lifts the default")
 	f.Uint64Var(&o.from, "from", rand.Uint64N(1e9)+1, "the first seed of the search")
 	f.Uint64Var(&o.seed, "seed", 0, "play only this seed")
 	f.StringVar(&o.plan, "plan", "", "play only the plan in this `file`")
@@ -59,9 +61,14 @@ func parse(args []string, out io.Writer) (o options, err error) {
 	f.BoolVar(&o.keepGoing, "keep-going", false, "go on after a failure, and shrink nothing")
 	f.BoolVar(&o.totals, "totals", true, "list steps, checks and rare states at the end")
 	f.StringVar(&o.dir, "dir", filepath.Join(os.TempDir(), "penstock-sim"), "keep failed runs in this `directory`")
-	if err = f.Parse(args); err == nil && (f.NArg() > 0 || o.workers < 1) {
-		err = fmt.Errorf("want only flags, and at least one worker")
+	if err = f.Parse(args); err == nil && (f.NArg() > 0 || o.workers < 1 || o.runs < 0 || o.time < time.Second) {
+		err = errors.New("want only flags, -workers of at least 1, -runs of at least 0, and -for of at least 1s")
 		fmt.Fprintln(out, "sim:", err)
+	}
+	timed := false
+	f.Visit(func(f *flag.Flag) { timed = timed || f.Name == "for" })
+	if !timed && o.runs > 0 {
+		o.time = 24 * time.Hour
 	}
 	return o, err
 }
@@ -88,7 +95,12 @@ func (o options) plans() (next func() (plan, bool), err error) {
 func readPlan(path string) (p plan, err error) {
 	b, err := os.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal(b, &p)
+		d := json.NewDecoder(bytes.NewReader(b))
+		d.DisallowUnknownFields()
+		err = d.Decode(&p)
+	}
+	if err == nil {
+		err = p.validate()
 	}
 	if err != nil {
 		return p, fmt.Errorf("read the plan %s: %w", path, err)
@@ -151,5 +163,5 @@ func explain(ctx context.Context, out io.Writer, o options, first failure) {
 	for _, why := range f.Why {
 		fmt.Fprintln(out, why)
 	}
-	fmt.Fprintf(out, "\nits timeline and log: %s\nplay it again: bin/sim -plan %s -runs 10\n", f.dir, filepath.Join(f.dir, "plan.json"))
+	fmt.Fprintf(out, "\nits timeline and log: %s\nplay it again: %s -plan %s -runs 10\n", f.dir, os.Args[0], filepath.Join(f.dir, "plan.json"))
 }

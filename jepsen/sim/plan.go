@@ -141,6 +141,22 @@ func (p *plan) drawSteps(d dice, kinds []kind, calm bool) {
 	}
 }
 
+// validate finds the mistakes in an edited plan that would look like a fault of the product.
+func (p plan) validate() error {
+	if p.Nodes < 1 || p.Nodes > 5 || p.Time < time.Second || len(p.Channels) == 0 {
+		return fmt.Errorf("it has %d Nodes, a Time of %v and %d Channels: want 1 to 5, at least 1s in nanoseconds, and at least 1", p.Nodes, p.Time, len(p.Channels))
+	}
+	for i, s := range p.Steps {
+		if !slices.ContainsFunc(allKinds(), func(k kind) bool { return k.name == s.Kind }) {
+			return fmt.Errorf("Steps[%d]: the Kind %q is unknown; the totals of a run list the kinds", i, s.Kind)
+		}
+		if targets := kindOf(s.Kind).targets(p); !slices.Contains(targets, s.Target) {
+			return fmt.Errorf("Steps[%d]: %s cannot have the Target %q in this plan: want one of %q", i, s.Kind, s.Target, slices.Compact(slices.Sorted(slices.Values(targets))))
+		}
+	}
+	return nil
+}
+
 // channelOf returns "" unless the name is that of an emitter.
 func (p plan) channelOf(name string) string {
 	for _, c := range p.Channels {

@@ -31,6 +31,7 @@ func TestAPlanFollowsFromItsSeedAndSurvivesItsFile(t *testing.T) {
 		var stored plan
 		require.NoError(t, json.Unmarshal(made(json.Marshal(drawPlan(seed))), &stored))
 		require.Equal(t, drawPlan(seed), stored)
+		require.NoError(t, stored.validate())
 		for _, s := range stored.Steps {
 			drawn[s.Kind] = true
 		}
@@ -105,6 +106,19 @@ func TestAFailureNamesItsSeedItsCheckAndItsSteps(t *testing.T) {
 	require.Contains(t, out.String(), "no steps")
 	pages := made(filepath.Glob(filepath.Join(dir, "*", "report.html")))
 	require.Len(t, pages, 2, "of the first failure and of the smallest")
+}
+
+func TestAMistakeInAPlanOrAFlagIsNeitherAPassNorAFailedSeed(t *testing.T) {
+	good, path := string(made(json.Marshal(small(step{Kind: "kill", Target: "n1"})))), filepath.Join(t.TempDir(), "plan.json")
+	for right, wrong := range map[string]string{`"Steps"`: `"Step"`, `"kill"`: `"kil"`, `"n1"`: `"n9"`, `"Nodes":3`: `"Nodes":0`} {
+		require.NoError(t, os.WriteFile(path, []byte(strings.Replace(good, right, wrong, 1)), 0o600))
+		var out strings.Builder
+		require.Equal(t, exitBroken, simulate(t.Context(), []string{"-plan", path}, &out), wrong)
+		require.Contains(t, out.String(), "read the plan")
+	}
+	for _, arg := range []string{"-runs=-1", "-for=0", "-workers=0"} {
+		require.Equal(t, exitUsage, simulate(t.Context(), []string{arg}, new(strings.Builder)), arg)
+	}
 }
 
 // The emitter has the default retry settings. It may not give up an event, so the checkers demand each at the destination.
