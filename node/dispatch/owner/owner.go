@@ -172,6 +172,19 @@ func (r *Runners) reconcile(ctx context.Context) {
 		delete(r.running, k)
 		r.stopping[k.ref] = run
 	}
+	for k, info := range want {
+		if r.running[k] != nil {
+			continue
+		}
+		if t, ok := r.taskOf(info); ok {
+			r.running[k] = r.start(ctx, info, t, r.stopping[k.ref])
+		}
+	}
+	r.forgetStopped() // only now, because a new runner takes over the uncommitted outcomes of the one before it
+	r.handOver(ctx, all)
+}
+
+func (r *Runners) forgetStopped() {
 	for ref, run := range r.stopping {
 		select {
 		case <-run.done:
@@ -182,15 +195,6 @@ func (r *Runners) reconcile(ctx context.Context) {
 		default:
 		}
 	}
-	for k, info := range want {
-		if r.running[k] != nil {
-			continue
-		}
-		if t, ok := r.taskOf(info); ok {
-			r.running[k] = r.start(ctx, info, t, r.stopping[k.ref])
-		}
-	}
-	r.handOver(ctx, all)
 }
 
 // errMoved cancels a runner whose epoch has ended. Its outcomes no longer count.
