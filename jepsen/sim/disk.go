@@ -34,6 +34,7 @@ type trap struct {
 
 // dangers are the moments at which a crash is most likely to lose something.
 var dangers = []trap{
+	{kind: errfs.Sync, part: ".seg"}, // twice, because only this moment can tear a write of the log
 	{kind: errfs.Sync, part: ".seg"}, {kind: errfs.Write, part: ".seg"}, {kind: errfs.Sync, part: deadDir}, {kind: errfs.Write, part: deadDir},
 	{kind: errfs.Sync, part: "snapshots"}, {kind: errfs.Rename}, {kind: errfs.SyncDir}, {kind: errfs.Remove}, {kind: errfs.Sync, part: filesDir},
 }

@@ -116,7 +116,11 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 	}
 	favour(p.Bucket, 2, "bucket-away", "bucket-away", "bucket-flaky")
 	favour(p.Timed, 2, "clocks", "clocks", "transfer") // a wrong clock matters when its node begins to lead
-	favour(!calm, 4, "damage", "damage-only-copy")
+	favour(p.Bucket, 2, "bucket-away")
+	favour(!calm, 3, "damage", "damage", "damage-only-copy")
+	favour(!calm, 4, "power", "power")
+	favour(!calm, 8, "job-delivered")
+	favour(slices.ContainsFunc(p.Channels, channel.parks), 2, "discard", "replay")
 	favour(slices.ContainsFunc(p.Channels, func(c channel) bool { return c.Invalid }), 2, "replay", "replay")
 	clocks := slices.ContainsFunc(chosen, func(k kind) bool { return k.name == clockFault.name })
 	// After a power cut only wall clocks tell how long it lasted, so wrong ones may move the cluster's time.
