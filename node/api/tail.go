@@ -36,6 +36,9 @@ const (
 	tailPause = 10 * time.Millisecond
 	// maxTailWrite is the time a client has to read a page.
 	maxTailWrite = 30 * time.Second
+	// skipMark is added to the ordinal in Penstock-Next if a read without ?from= ends among carried events. The next
+	// page may then skip deleted events too. Any other position down there gets 410. No entry has this many events.
+	skipMark = 1 << 31
 )
 
 // tail returns a channel's events in order, up to this node's applied index.
@@ -57,7 +60,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 		newProblem(http.StatusInternalServerError, apitype.KindInternal, "log not readable", err.Error()).write(w)
 		return
 	}
-	if !q.hasFrom && !q.since.IsZero() {
+	if q.from.IsZero() && !q.since.IsZero() {
 		q.from = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, q.since.UnixNano())}
 	}
 	slot := pageSlot{of: a.pages, owner: actorOf(r)}
@@ -71,6 +74,9 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 		readProblem(err).write(w)
 		return
 	}
+	if !q.exact && next.Index < first {
+		next.Ordinal |= skipMark
+	}
 	applied := a.deps.Cluster.Applied()
 	h := w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
@@ -78,7 +84,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	h.Set("Penstock-Next", next.String())
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
 	h.Set("Penstock-Applied", strconv.FormatUint(applied, 10))
-	if !q.hasFrom {
+	if !q.exact {
 		a.noteMissing(h, ch.Index, q.from.Index, first)
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
@@ -108,11 +114,11 @@ func newPageBuffer() []byte {
 }
 
 type tailQuery struct {
-	from    event.Position
-	hasFrom bool
-	since   time.Time // events accepted earlier are skipped
-	limit   int
-	wait    time.Duration
+	from  event.Position
+	exact bool      // the read fails if events at or after from are deleted
+	since time.Time // events accepted earlier are skipped
+	limit int
+	wait  time.Duration
 }
 
 func tailQueryOf(r *http.Request) (tailQuery, *problem) {
@@ -125,7 +131,8 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 		if err != nil {
 			return bad(fmt.Errorf("from: %w", err))
 		}
-		q.from, q.hasFrom = p, p.Index > 0
+		q.exact = p.Index > 0 && p.Ordinal&skipMark == 0
+		q.from = event.Position{Index: p.Index, Ordinal: p.Ordinal &^ skipMark}
 	}
 	if s := v.Get("since"); s != "" {
 		t, err := time.Parse(time.RFC3339Nano, s)
@@ -237,8 +244,8 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 		to = min(applied, begin+maxTailEntries)
 	}
 	scan := a.deps.Reader.Scan
-	if !q.hasFrom {
-		scan = a.deps.Reader.Resume // without ?from=, start wherever the log starts
+	if !q.exact {
+		scan = a.deps.Reader.Resume
 	}
 	scanCtx, cancel := context.WithTimeout(ctx, maxTailScan)
 	defer cancel()

@@ -18,6 +18,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
+	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
@@ -177,6 +178,47 @@ func TestTailWithoutFromBeginsAtTheFirstReadableIndex(t *testing.T) {
 	require.Equal(t, []string{"new"}, all.ids)
 	require.Equal(t, strconv.FormatUint(horizon, 10), all.first)
 	require.Equal(t, all, s.tail("?from=0"))
+}
+
+// carriedOrders sends the events, carries those with the given numbers, and cuts the log behind them all.
+func carriedOrders(s *surface, ids []string, seqs ...uint64) (at []event.Position) {
+	c := orders()
+	c.Emitters = []spec.Emitter{hook("out")}
+	channel := s.Put(c).Index
+	for _, id := range ids {
+		s.Send("orders", id)
+	}
+	last, _ := s.Machine.Applied()
+	for _, seq := range seqs {
+		require.NoError(s.t, s.api.deps.Reader.Numbered(s.t.Context(), channel, seq, last, nil, func(n logread.Numbered) bool {
+			var events event.Joiner
+			require.NoError(s.t, events.Add(n.Request.Request, n.I))
+			span := command.Span{Position: n.Position(), Count: 1, Stamp: n.Request.StampOf(n.I)}
+			s.Commit(command.Carry{ChannelIndex: channel, First: seq, Spans: []command.Span{span}, Body: events.Encode(channel)})
+			at = append(at, n.Position())
+			return false
+		}))
+	}
+	s.Log.(*testbed.MemLog).DropBefore(last + 1)
+	s.api.deps.Reader = logread.New(s.Log, s.Machine, 1<<20) // with an empty cache
+	return at
+}
+
+func TestAReaderAtACarriedEventIsToldThatLaterEventsAreDeleted(t *testing.T) {
+	s := newSurface(t)
+	at := carriedOrders(s, []string{"a", "b", "c"}, 1, 3)
+	s.get("/v1/channels/orders/events?from="+at[0].String()).problem(410, "gone")
+}
+
+func TestAReadWithoutFromPagesThroughTheCarriedEvents(t *testing.T) {
+	s := newSurface(t)
+	carriedOrders(s, []string{"a", "b", "c", "d"}, 1, 3, 4)
+	s.Send("orders", "e")
+	page := tailed{next: "0"}
+	for _, id := range []string{"a", "c", "d", "e"} {
+		page = s.tail("?limit=1&from=" + page.next)
+		require.Equal(t, []string{id}, page.ids)
+	}
 }
 
 // A client can reach the applied index even if the last entries are Raft's own.

@@ -186,8 +186,8 @@ func (r *Reader) nearest(channelIndex, seq uint64, hint Cursor) (Cursor, error) 
 	}
 }
 
-// Resume is like Scan, but skips deleted events instead of failing. The zero position starts at the oldest
-// readable event.
+// Resume is like Scan, but skips deleted events instead of failing. Below the first readable index it shows the
+// carried events. The zero position starts at the oldest of them.
 func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
 	for before := uint64(0); ; {
 		first, err := r.First()
@@ -198,36 +198,13 @@ func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Pos
 		if err != nil || !more {
 			return next, err
 		}
-		next, err = r.scanLog(ctx, channelIndex, next, to, fn)
+		next, err = r.Scan(ctx, channelIndex, next, to, fn)
 		var gone *GoneError
 		if !errors.As(err, &gone) || first == before { // with the same start, the same entry would be gone again
 			return next, err
 		}
 		from, before = next, first // the log was cut meanwhile
 	}
-}
-
-// Scan calls fn for the channel's accepted events from a position through log index to, until fn returns
-// false or ctx ends. It returns the position to continue from, which is never below from. It skips lost
-// entries. Below the first readable index only carried events remain, and any other starting position yields
-// a GoneError.
-func (r *Reader) Scan(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
-	first, err := r.First()
-	if err != nil {
-		return from, err
-	}
-	if from.Index < first {
-		if run, ok := r.state.CarriedAt(channelIndex, from); ok {
-			if seq, ok := run.SeqAt(from); ok && run.Position(seq) == from {
-				next, more, err := r.scanCarried(ctx, channelIndex, from, first, fn)
-				if err != nil || !more {
-					return next, err
-				}
-				from = next
-			}
-		}
-	}
-	return r.scanLog(ctx, channelIndex, from, to, fn)
 }
 
 // scanCarried visits the carried events from a position up to the index first. next is the position of the

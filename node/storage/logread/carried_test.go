@@ -77,7 +77,7 @@ func TestAReaderFindsEachCarriedEventAsItWasFromAnyStart(t *testing.T) {
 			require.Equal(t, e, see(it))
 
 			var rest, step []seen
-			_, err = r.Scan(t.Context(), channelIndex, e.at, applied, func(it Item) bool { rest = append(rest, see(it)); return true })
+			_, err = r.Resume(t.Context(), channelIndex, e.at, applied, func(it Item) bool { rest = append(rest, see(it)); return true })
 			require.NoError(t, err)
 			require.Equal(t, want[i:], rest)
 			next, err = r.Resume(t.Context(), channelIndex, next, applied, func(it Item) bool { step = append(step, see(it)); return false })
@@ -89,15 +89,17 @@ func TestAReaderFindsEachCarriedEventAsItWasFromAnyStart(t *testing.T) {
 	other := before[1][0].at
 	_, err := r.At(channels[0], other)
 	require.ErrorAs(t, err, new(*GoneError), "the next carried event does not stand in")
-	_, err = r.Scan(t.Context(), channels[0], other, applied, func(Item) bool { return true })
-	require.ErrorAs(t, err, new(*GoneError))
+	_, err = r.Scan(t.Context(), channels[1], other, applied, func(Item) bool { return true })
+	require.ErrorAs(t, err, new(*GoneError), "a scan never passes over what may be deleted")
 
 	require.NoError(t, b.Log.StoreLogs([]*raft.Log{LostEntry(location, 1)}))
 	r = New(b.Log, b.Machine, cacheBytes)
 	_, err = r.At(channels[1], other)
 	require.Equal(t, &LostError{Index: location}, err)
-	all, _ := shown(t, r, channels[1], other, applied)
-	require.Len(t, all, 1, "a scan goes on after the lost copies")
+	var all []seen
+	_, err = r.Resume(t.Context(), channels[1], other, applied, func(it Item) bool { all = append(all, see(it)); return true })
+	require.NoError(t, err)
+	require.Len(t, all, 1, "a reader goes on after the lost copies")
 }
 
 // stuck returns a channel whose events stay needed.

@@ -201,11 +201,11 @@ func checkPages(t *testing.T, b *testbed.Bed, channelIndex uint64, want []string
 	applied, _ := b.Machine.Applied()
 	for _, size := range []int{1, 2, 7, 100} {
 		var got []string
-		next, scan := event.Position{}, r.Resume
+		var next event.Position
 		for next.Index <= applied {
 			left, before := size, next
 			var err error
-			next, err = scan(context.Background(), channelIndex, next, applied, func(it logread.Item) bool {
+			next, err = r.Resume(context.Background(), channelIndex, next, applied, func(it logread.Item) bool {
 				e, err := it.Request.Event(it.I)
 				require.NoError(t, err)
 				got = append(got, e.ID+"@"+it.Position().String())
@@ -214,7 +214,6 @@ func checkPages(t *testing.T, b *testbed.Bed, channelIndex uint64, want []string
 			})
 			require.NoError(t, err)
 			require.Positive(t, next.Compare(before))
-			scan = r.Scan
 		}
 		require.Equal(t, want, got, "pages of %d", size)
 	}
