@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,8 +23,10 @@ func TestADamagedCheckpointIsADiskFault(t *testing.T) {
 	require.Equal(t, 10, datadir.ExitCodeOf(err, 0))
 }
 
-// A standby writes a checkpoint when it takes over.
-func TestAFullDiskAtATakeoverIsADiskFault(t *testing.T) {
-	err := OpenError("s3://logs", fmt.Errorf("snapshot: %w", fsm.ErrNoSpace))
-	require.Equal(t, datadir.ExitDisk, datadir.ExitCodeOf(err, 0))
+// A new node creates its files, and a standby writes a checkpoint when it takes over.
+func TestAFullDiskAtTheStartIsADiskFault(t *testing.T) {
+	for _, cause := range []error{fsm.ErrNoSpace, syscall.ENOSPC, syscall.EDQUOT} {
+		require.Equal(t, datadir.ExitDisk, datadir.ExitCodeOf(OpenError("log", fmt.Errorf("write: %w", cause)), 0), cause)
+	}
+	require.Zero(t, datadir.ExitCodeOf(OpenError("log", syscall.EMFILE), 0), "too many open files are no fault of the disk")
 }
