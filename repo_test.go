@@ -111,17 +111,19 @@ var arrows = []arrow{
 	{"emit", base},
 	{"dlq", base},
 
-	// Inside node: api -> {ingest, explain} -> dispatch -> storage.
+	// Inside node: api -> {diagnose -> ingest, explain} -> dispatch -> storage.
 	{"node/access", middle},
 	{"node/audit", middle},
 	{"node/config", with(middle, "node/access")},
 	{"node/telemetry", middle},
+	{"node/history", middle},
 	{"node/internal", middle},
 	{"node/storage", nodeBase},
 	{"node/dispatch", with(nodeBase, "node/storage")},
 	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
-	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain")},
+	{"node/diagnose", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/history")},
+	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain", "node/diagnose", "node/history")},
 	{"node", middle},
 
 	{"cmd", with(middle, "node", "client", "deploy/helm")},

@@ -277,7 +277,7 @@ func TestAllPagesOfDeadLettersAreListed(t *testing.T) {
 		equal(t, "dead", r.URL.Query().Get("state"))
 		fmt.Fprint(w, pages[r.URL.Query().Get("after")])
 	})
-	letters, err := connect(t, n.URL).DeadLetters(ctx, DeadLetterFilter{State: "dead"})
+	letters, err := connect(t, n.URL).DeadLetters(ctx, DeadLetterFilter{Selector: apitype.Selector{State: "dead"}})
 	noError(t, err)
 	equal(t, []apitype.DeadLetter{{ID: "a"}, {ID: "b"}, {ID: "c"}}, letters)
 }

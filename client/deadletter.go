@@ -5,28 +5,48 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
+	"strconv"
 	"time"
 
 	"penstock/client/apitype"
 )
 
-// DeadLetterFilter selects dead letters. Empty fields match all. Events adds each event's id and source,
-// which the node must read from its log.
+// DeadLetterFilter selects dead letters. Events adds each event's id, source and type, which the node must read from
+// its log.
 type DeadLetterFilter struct {
-	Channel, Emitter, State string
-	Events                  bool
+	apitype.Selector
+	Events bool
 }
 
-func (f DeadLetterFilter) query() url.Values {
-	q := url.Values{}
-	for k, v := range map[string]string{"channel": f.Channel, "emitter": f.Emitter, "state": f.State} {
-		if v != "" {
-			q.Set(k, v)
-		}
-	}
-	return q
+func selectorQuery(s apitype.Selector) url.Values {
+	return nonEmpty("channel", s.Channel, "emitter", s.Emitter, "state", s.State, "type", s.Type, "error", s.Error,
+		"fingerprint", s.Fingerprint, "since", s.Since, "until", s.Until)
+}
+
+func (f DeadLetterFilter) query() url.Values { return selectorQuery(f.Selector) }
+
+// NewestDeadLetters returns one page of up to limit dead letters with their events' names, the latest events first.
+// after is "", or the Next of the page before.
+func (c *Client) NewestDeadLetters(ctx context.Context, s apitype.Selector, limit int, after string) (out apitype.DeadLetterPage, err error) {
+	q := selectorQuery(s)
+	maps.Copy(q, nonEmpty("order", "newest", "events", "1", "limit", strconv.Itoa(limit), "after", after))
+	err = c.read(ctx, path("dlq"), q, &out)
+	return out, err
+}
+
+// Groups returns the selected dead letters by cause.
+func (c *Client) Groups(ctx context.Context, s apitype.Selector) (out apitype.Groups, err error) {
+	err = c.read(ctx, path("dlq", "groups"), selectorQuery(s), &out)
+	return out, err
+}
+
+// DiscardSelected gives up the selected dead letters of one emitter, as far as one request can.
+func (c *Client) DiscardSelected(ctx context.Context, r apitype.DiscardRequest) (out apitype.Discarded, err error) {
+	err = c.change(ctx, http.MethodPost, path("dlq", "discard", "selected"), nil, r, &out)
+	return out, err
 }
 
 // DeadLetters returns all matching dead letters, fetching them page by page.

@@ -138,7 +138,7 @@ func (r *runner) resume(bs *batchState, p Prior, now time.Time) {
 func (r *runner) track(b *Batch, deliveries []Delivery) *batchState {
 	bs := &batchState{
 		id: b.ID, first: b.First, last: b.Last, seed: Seed(r.cfg.EmitterRef, b.First),
-		key: commonKey(r.cfg.Order, deliveries),
+		key: commonKey(r.cfg.Order, deliveries), accepted: deliveries[0].Accepted,
 	}
 	r.memory.load(bs, deliveries)
 	r.waiting++

@@ -122,6 +122,9 @@ func (r *runner) onAttempt(d attemptDone) {
 	if d.sent.OK || d.sent.Failures != nil {
 		r.joinLimit = min(2*r.joinLimit, max(1, r.cfg.Emitter.Batch.Events))
 	}
+	if d.sent.OK {
+		r.hurryRest(now)
+	}
 	switch {
 	case d.join != nil:
 		r.onJoin(d.join, &d, now)

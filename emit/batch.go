@@ -17,6 +17,7 @@ type batchState struct {
 	id          string
 	first, last uint64 // of the whole batch
 	seed        uint64
+	accepted    int64 // of its first event
 
 	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in memory.loaded.
 	deliveries []Delivery

@@ -44,6 +44,11 @@ func (w *letterWriter) add(bs *batchState, kind delivery.Kind, class delivery.Cl
 	if out.Reason == "" {
 		out.Reason = cause
 	}
+	failure := delivery.Attempt{Class: class, Status: out.Status, Reason: out.Reason}
+	if n := len(bs.history); n > 0 && bs.history[n-1].Reason == out.Reason {
+		failure.Body = bs.history[n-1].Body
+	}
+	out.Fingerprint = delivery.FingerprintOf(failure)
 	w.queued = append(w.queued, unwrittenLetter{bs: bs, kind: kind, outcome: out, cause: cause})
 }
 

@@ -42,7 +42,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}, []string{"channel", "emitter", "outcome"}),
 		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
-			Buckets: []float64{0.005, 0.025, 0.1, 0.25, 1, 5, 30, 300, 3600, 86_400, 259_200},
+			Buckets: latencyBounds[:],
 		}, labels),
 		lag:       gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
 		inFlight:  gauge("penstock_emit_in_flight", "Running attempts."),

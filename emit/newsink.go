@@ -73,14 +73,8 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 			RepeatWindow: e.RepeatWindow(deps.Scan).Duration(),
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
-		dir := filepath.Clean(e.File.Directory)
-		if !filepath.IsAbs(dir) {
-			dir = filepath.Join(deps.DataDir, dir)
-		}
-		if deps.reserved(dir) {
-			return nil, fmt.Errorf("emitter %q: file.directory %q is reserved for the node's own files", e.Name, e.File.Directory)
-		}
-		if err := deps.CheckDirectory(e); err != nil {
+		dir, err := deps.directoryOf(e)
+		if err != nil {
 			return nil, err
 		}
 		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
@@ -90,6 +84,18 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		return stdout.New(deps.Stdout), nil
 	}
 	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)
+}
+
+// directoryOf returns the directory of a file emitter, if it may write there.
+func (d SinkDeps) directoryOf(e spec.Emitter) (string, error) {
+	dir := filepath.Clean(e.File.Directory)
+	if !filepath.IsAbs(dir) {
+		dir = filepath.Join(d.DataDir, dir)
+	}
+	if d.reserved(dir) {
+		return "", fmt.Errorf("emitter %q: file.directory %q is reserved for the node's own files", e.Name, e.File.Directory)
+	}
+	return dir, d.CheckDirectory(e)
 }
 
 // InDataDir reports whether e is a file emitter whose files would be lost with the data directory.

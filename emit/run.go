@@ -76,6 +76,7 @@ type runner struct {
 	stuck       map[*batchState]bool // have failed, and are in a lane
 	behindStuck int                  // batches behind them, counted every second
 	requested   fifo[*batchState]    // by operators, waiting for a slot
+	hurryUntil  time.Time            // see Control.RetryAll
 
 	// giving up without an attempt
 	anyFailed bool      // an attempt of this Run failed

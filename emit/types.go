@@ -38,8 +38,9 @@ type Outcome struct {
 	Reason string
 	// Positions lists the positions of First..Last. It is set for Dead and Poison.
 	Positions []event.Position
-	// BatchID is the id of the whole batch. It is set for Dead and Poison.
-	BatchID string
+	// BatchID is the id of the whole batch. It is set for Dead and Poison, like Fingerprint.
+	BatchID     string
+	Fingerprint delivery.Fingerprint
 	// RetryAfter is the delay that the destination requested. It is set for Failed.
 	RetryAfter time.Duration
 	// Head is the position of the first event, and Parked means that the retries are used up. They are set

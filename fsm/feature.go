@@ -23,6 +23,9 @@ const LevelWaits = 4
 // filtered, and a job can ignore the filter. Owners check the level.
 const LevelSelection = 5
 
+// LevelGroups is the feature level from which dead letters have a fingerprint, and a job may have a command.Group.
+const LevelGroups = 5
+
 // features lists the additions to the spec since level 1 (DESIGN 4.16). A new command has its level in commands.go.
 // A released line never changes, because every version must apply an old log in the same way.
 //

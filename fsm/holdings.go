@@ -111,6 +111,7 @@ func (m *Machine) OldestLetters(channelIndex uint64, limit int) (all []DeadLette
 	for _, e := range c.emitters {
 		left := min((e.pending()+e.dead+e.poison+7)/8, uint64(limit/len(c.emitters)))
 		for l := range e.openLetters(LetterQuery{}, 0) {
+			l.Name()
 			if left == 0 {
 				break
 			}

@@ -57,6 +57,9 @@ func (j *Job) SelectsLetter(d *DeadLetter) bool {
 	if d.State == StatePoison && !j.Force || d.Stamp < j.Since || d.Stamp > j.Started || d.Position.Index < j.FromIndex {
 		return false
 	}
+	if j.Until != 0 && d.Stamp > j.Until || j.Fingerprint != 0 && d.Fingerprint != j.Fingerprint || j.OnlyPoison && d.State != StatePoison {
+		return false
+	}
 	if j.Error == "" || j.Error == d.Class.String() {
 		return true
 	}

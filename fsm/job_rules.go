@@ -31,6 +31,8 @@ func (s *state) planJob(c command.JobStart) (Job, command.PlainResult) {
 		return j, jobRefusal(command.Malformed, "an at-most-once channel does not allow replays")
 	case c.IgnoreFilter && s.feature < LevelSelection:
 		return j, jobRefusal(command.Malformed, "%v", feature{level: LevelSelection, name: "ignore_filter for a job"}.refusal(s.feature))
+	case c.Group != (command.Group{}) && s.feature < LevelGroups:
+		return j, jobRefusal(command.Malformed, "%v", feature{level: LevelGroups, name: "a job with until, fingerprint or only poison"}.refusal(s.feature))
 	case target.spec.Draining && !j.Resolves():
 		return j, jobRefusal(command.Malformed, "emitter %s is draining, so it takes only its own dead letters", target.name)
 	case s.jobs.unfinished() >= maxUnfinishedJobs:
@@ -69,7 +71,7 @@ func (j *Job) coverLog(e *emitter, horizon uint64) {
 func (j *Job) coverLetters(e *emitter) {
 	j.Next = 1
 	for _, d := range e.letters {
-		letter := DeadLetter{State: d.state(), Class: d.class, Status: d.status, Stamp: d.stamp}
+		letter := DeadLetter{State: d.state(), Class: d.class, Status: d.status, Stamp: d.stamp, Fingerprint: d.cause()}
 		for i, l := range d.letters {
 			if letter.Position = l.position; !l.closed && j.SelectsLetter(&letter) {
 				j.Total, j.Last = j.Total+1, d.first+uint64(i)

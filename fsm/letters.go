@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/hex"
+	"iter"
 	"math"
 	"strings"
 
@@ -24,8 +26,9 @@ type letterRange struct {
 	node     string // the owner that holds the record
 	epoch    uint64
 	// batch is the id of their batch, which may contain other deliveries too.
-	batch [16]byte
-	row   string
+	batch       [16]byte
+	fingerprint delivery.Fingerprint // 0 below LevelGroups
+	row         string
 }
 
 // letterSlot is one dead letter in a letterRange. A successful replay or a discard closes it.
@@ -39,7 +42,7 @@ type letterSlot struct {
 //
 //	key    channel, emitter, first seq
 //	value  poison b, class n, status n, attempts n, reason s, at z, stamp z, node s, epoch n, batch [16], count n,
-//	       { index difference n, ordinal n, replays n, closed b }
+//	       { index difference n, ordinal n, replays n, closed b }; if set: fingerprint n
 func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	first := id.nums[2]
 	i := e.lettersAt(first) - 1
@@ -59,6 +62,9 @@ func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 		dst = wire.AppendBool(wire.AppendUint(dst, uint64(l.replays)), l.closed)
 		last = l.position.Index
 	}
+	if d.fingerprint != 0 {
+		dst = wire.AppendUint(dst, uint64(d.fingerprint))
+	}
 	return dst, true
 }
 
@@ -75,6 +81,9 @@ func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 		d.letters = append(d.letters, letterSlot{
 			position: event.Position{Index: last, Ordinal: r.Uint32()}, replays: r.Uint32(), closed: r.Bool(),
 		})
+	}
+	if r.Len() > 0 {
+		d.fingerprint = delivery.Fingerprint(r.Uint32())
 	}
 	e.letters = append(e.letters, d)
 	e.letterSlots += uint64(len(d.letters))
@@ -99,6 +108,7 @@ type DeadLetter struct {
 	State        string // "dead" or "poison"
 	Class        delivery.Class
 	Status       uint16
+	Fingerprint  delivery.Fingerprint // never 0
 	Attempts     uint32
 	Redeliveries uint32 // replays that failed
 	MaxRetries   int    // from the spec: scheduled replays stop when Redeliveries reaches it
@@ -113,6 +123,8 @@ type DeadLetter struct {
 	Owner        string // the current owner, whose volume has the record; "" if none
 	BatchID      string // id of the original batch, as reported by the owner
 	StuckEvents  int    // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
+
+	batch [16]byte
 }
 
 // NeverSent reports whether d is poison that was left out of its batch, and so has no verdict of its emitter's
@@ -152,20 +164,35 @@ func (d *letterRange) state() string {
 	return StateDead
 }
 
+func (d *letterRange) cause() delivery.Fingerprint {
+	return cmp.Or(d.fingerprint, delivery.StatusFingerprint(d.class, d.status))
+}
+
+// Name fills in ID and BatchID.
+func (d *DeadLetter) Name() {
+	d.ID = DeadLetterID(d.EmitterRef, d.Position)
+	if d.batch != [16]byte{} {
+		d.BatchID = hex.EncodeToString(d.batch[:])
+	}
+}
+
 func (e *emitter) deadLetter(d *letterRange, i int) DeadLetter {
+	l := e.unnamedLetter(d, i)
+	l.Name()
+	return l
+}
+
+// unnamedLetter leaves out the ids, because they take much longer than the rest.
+func (e *emitter) unnamedLetter(d *letterRange, i int) DeadLetter {
 	l := DeadLetter{
-		ID:      DeadLetterID(e.ref(), d.letters[i].position),
 		Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
 		Seq: d.first + uint64(i), Position: d.letters[i].position, State: d.state(), Class: d.class, Status: d.status,
 		Attempts: d.attempts, Redeliveries: d.letters[i].replays, Reason: d.reason, At: d.at, Stamp: d.stamp, Node: d.node,
-		Epoch: d.epoch, Owner: e.owner,
+		Epoch: d.epoch, Owner: e.owner, Fingerprint: d.cause(), batch: d.batch,
 	}
 	l.MaxRetries = e.spec.DeadLetter.MaxRetries
 	if k := e.claims[l.Seq]; k != nil {
 		l.Claimed, l.ClaimedAt, l.ClaimID = true, k.stamp, k.id
-	}
-	if d.batch != [16]byte{} {
-		l.BatchID = hex.EncodeToString(d.batch[:])
 	}
 	return l
 }
@@ -187,6 +214,31 @@ type LetterQuery struct {
 // DeadLetterPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
 // follow. It does not scan the letters of earlier pages.
 func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterCursor, more bool) {
+	page, next, more = m.letterPage(nil, q)
+	for i := range page {
+		page[i].Name()
+	}
+	return page, next, more
+}
+
+// Letters iterates over all open dead letters that q selects, whatever its Limit. It is fast, because it leaves out
+// their ids: see DeadLetter.Name. Each letter is valid until the next one. The state may change meanwhile.
+func (m *Machine) Letters(q LetterQuery) iter.Seq[*DeadLetter] {
+	return func(yield func(*DeadLetter) bool) {
+		var page []DeadLetter
+		q, more := q, true
+		for q.Limit = 2048; more; {
+			page, q.After, more = m.letterPage(page[:0], q)
+			for i := range page {
+				if !yield(&page[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (m *Machine) letterPage(page []DeadLetter, q LetterQuery) (_ []DeadLetter, next LetterCursor, more bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if q.Limit <= 0 {
@@ -222,7 +274,7 @@ func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterC
 	return page, next, false
 }
 
-// openLetters iterates over the emitter's matching open letters with Seq > after.
+// openLetters iterates over the emitter's matching open letters with Seq > after. It leaves out their ids.
 func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter) bool) {
 	if q.State == StateParked || q.State == StateRetrying {
 		return e.stuckLetters(q.State, after)
@@ -240,7 +292,7 @@ func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter)
 				if q.Replayable && e.spec.DeadLetter.Exhausted(d.letters[i].replays) {
 					continue
 				}
-				if !yield(e.deadLetter(d, i)) {
+				if !yield(e.unnamedLetter(d, i)) {
 					return
 				}
 			}

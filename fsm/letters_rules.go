@@ -13,7 +13,7 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 	attempts := e.attemptsOf(o)
 	proto := letterRange{
 		poison: o.Kind == delivery.Poison, class: o.Class, status: o.Status, attempts: attempts, reason: o.Reason, at: o.At,
-		stamp: s.stamp, node: e.owner, epoch: e.epoch, batch: o.Batch,
+		stamp: s.stamp, node: e.owner, epoch: e.epoch, batch: o.Batch, fingerprint: o.Fingerprint,
 	}
 	var d *letterRange
 	n := s.resolveRange(e, o, func(seq uint64) {

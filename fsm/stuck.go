@@ -47,6 +47,7 @@ func (e *emitter) stuckLetter(seq uint64) (DeadLetter, bool) {
 		ID: hex.EncodeToString(t.id[:]), Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
 		Seq: e.nextUnresolved(c.First, c.Last), Position: t.Head, State: e.stuckState(t), Class: t.Class, Status: t.Status,
 		Attempts: t.Attempts, Reason: t.Reason, At: t.LastFailed, Epoch: e.epoch, Owner: e.owner,
+		Fingerprint: delivery.StatusFingerprint(t.Class, t.Status),
 	}
 	for at := l.Seq; at <= c.Last; at++ {
 		if !e.has(at) {
@@ -83,6 +84,25 @@ func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool
 		return DeadLetter{}, false
 	}
 	return e.stuckLetter(seq)
+}
+
+// Parked counts the parked batches of an emitter, and their pending events.
+func (m *Machine) Parked(ref delivery.EmitterRef) (batches, events uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil || e.ch.spec.Order == spec.OrderNone {
+		return 0, 0
+	}
+	for first, t := range e.retries {
+		if e.stuckState(t) != StateParked {
+			continue
+		}
+		if l, ok := e.stuckLetter(first); ok {
+			batches, events = batches+1, events+uint64(l.StuckEvents)
+		}
+	}
+	return batches, events
 }
 
 // FindStuck looks up a stuck batch by id. It visits every batch with a failed attempt.

@@ -28,11 +28,13 @@ import (
 	"penstock/node/api/listen"
 	"penstock/node/audit"
 	"penstock/node/config"
+	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
+	"penstock/node/history"
 	"penstock/node/ingest"
 	"penstock/node/ingest/offsets"
 	"penstock/node/ingest/offsets/dynamo"
@@ -79,6 +81,9 @@ type Node struct {
 	history     *logread.ClusterLog
 	audit       *audit.Trail
 	deadLetters *deadletter.Service
+	catalog     *deadletter.Catalog
+	sampler     *history.Sampler
+	diagnosis   *diagnose.Service
 	jobs        *job.Service
 	runners     *owner.Runners
 	router      *routing.Router
@@ -145,6 +150,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	n.openRunners()
 	n.openRetention()
 	n.openBackups()
+	n.openDiagnosis()
 	n.openAPI()
 	return n, nil
 }
@@ -282,6 +288,7 @@ func (n *Node) openAPI() {
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage, InDataDir: n.sinkDeps().InDataDir,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: reader, Log: n.wal, Ready: n.ready,
 		Ingest: n.ingest, Explain: explain.New(n.machine, reader, n.deadLetters), Cores: n.cores,
+		Diagnosis: n.diagnosis, Catalog: n.catalog,
 		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Plugins: n.plugins, Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
@@ -355,6 +362,9 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.retention.Run(ctx) })
 	wg.Go(func() { n.offsets.Run(ctx) })
 	wg.Go(func() { n.forecast.Run(ctx) })
+	wg.Go(func() { n.catalog.Run(ctx) })
+	wg.Go(func() { n.sampler.Run(ctx) })
+	wg.Go(func() { n.diagnosis.Run(ctx) })
 	wg.Go(func() { n.scheduleBackups(ctx) })
 	wg.Go(func() { n.access.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })

@@ -81,13 +81,13 @@ type Change struct {
 
 // ConnectorCheck is the result of trying a channel's plugins on one node.
 type ConnectorCheck struct {
-	Channel  string    `json:"channel"`
-	Findings []Finding `json:"findings"`
-	Node     string    `json:"node"`
+	Channel  string      `json:"channel"`
+	Findings []CheckStep `json:"findings"`
+	Node     string      `json:"node"`
 }
 
-// Finding is the result of one step of a ConnectorCheck.
-type Finding struct {
+// CheckStep is the result of one step of a ConnectorCheck.
+type CheckStep struct {
 	Path    string `json:"path"` // such as emitters[orders]
 	Subject string `json:"subject"`
 	OK      bool   `json:"ok"`

@@ -20,9 +20,11 @@ type DeadLetter struct {
 	InReplay       bool     `json:"in_replay"`
 	Events         int      `json:"events,omitempty"` // the size of a parked or retrying batch
 
+	Fingerprint string `json:"fingerprint,omitempty"` // as in Group
 	// Set in a lookup by id and with ?events=1, while the log still has the event.
 	EventID     string `json:"event_id,omitempty"`
 	EventSource string `json:"event_source,omitempty"`
+	EventType   string `json:"event_type,omitempty"`
 	// Cause explains why the event was kept as poison. Set only in a lookup by id.
 	Cause string `json:"cause,omitempty"`
 	// Failures lists the failed attempts and replays, oldest first. Set only in a lookup by id.

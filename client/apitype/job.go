@@ -9,12 +9,8 @@ const (
 // JobRequest selects the events of a replay job. docs/guides/replay.md explains the fields.
 type JobRequest struct {
 	Kind         string `json:"kind"`
-	Channel      string `json:"channel"`
-	Emitter      string `json:"emitter"`
+	Selector            // for delivered events only with Channel, Emitter, Type and Since
 	To           string `json:"to,omitempty"`
-	Type         string `json:"type,omitempty"`
-	Error        string `json:"error,omitempty"`
-	Since        string `json:"since,omitempty"`
 	FromIndex    uint64 `json:"from_index,omitempty"`
 	Rate         string `json:"rate,omitempty"`
 	Force        bool   `json:"force,omitempty"`

@@ -23,10 +23,12 @@ type LedgerRow struct {
 	Discarded uint64 `json:"discarded"`
 	Lost      uint64 `json:"lost"`
 	Pending   uint64 `json:"pending"`
-	Balanced  bool   `json:"balanced"`
-	Paused    bool   `json:"paused,omitempty"`   // by an operator
-	Draining  bool   `json:"draining,omitempty"` // takes no new events
-	Removed   bool   `json:"removed,omitempty"`  // no longer in the spec; these are its final counts
+	// Parked is the part of Pending that has used up its retries. Later events of its order keys wait behind it.
+	Parked   uint64 `json:"parked,omitempty"`
+	Balanced bool   `json:"balanced"`
+	Paused   bool   `json:"paused,omitempty"`   // by an operator
+	Draining bool   `json:"draining,omitempty"` // takes no new events
+	Removed  bool   `json:"removed,omitempty"`  // no longer in the spec; these are its final counts
 }
 
 // Sum is the right side of the balance.

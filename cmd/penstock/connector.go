@@ -86,7 +86,7 @@ func printChecks(w io.Writer, checks []apitype.ConnectorCheck) {
 	}
 }
 
-func printFinding(w io.Writer, f apitype.Finding) {
+func printFinding(w io.Writer, f apitype.CheckStep) {
 	result := "ok"
 	switch {
 	case !f.OK:
@@ -124,7 +124,7 @@ acknowledges some, and finally cleans up as for a deleted source.`,
 			}
 			return errors.Join(err, a.print(map[string]any{"results": results}, func(w io.Writer) {
 				for _, r := range results {
-					printFinding(w, apitype.Finding{OK: r.OK, Path: r.Role, Subject: r.Rule, Detail: r.Detail})
+					printFinding(w, apitype.CheckStep{OK: r.OK, Path: r.Role, Subject: r.Rule, Detail: r.Detail})
 				}
 			}))
 		},

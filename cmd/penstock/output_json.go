@@ -64,9 +64,9 @@ func previewJSONOf(p apitype.ChannelPreview) appliedJSON {
 
 func checkJSONOf(c apitype.ConnectorCheck) any {
 	return struct {
-		Channel  string            `json:"channel"`
-		Node     string            `json:"node"`
-		Findings []apitype.Finding `json:"findings"`
+		Channel  string              `json:"channel"`
+		Node     string              `json:"node"`
+		Findings []apitype.CheckStep `json:"findings"`
 	}{c.Channel, c.Node, c.Findings}
 }
 
@@ -120,8 +120,10 @@ type letterJSON struct {
 	MaxRetries     int               `json:"-"`
 	InReplay       bool              `json:"-"`
 	Events         int               `json:"events,omitempty"`
+	Fingerprint    string            `json:"fingerprint,omitempty"`
 	EventID        string            `json:"event_id,omitempty"`
 	EventSource    string            `json:"event_source,omitempty"`
+	EventType      string            `json:"event_type,omitempty"`
 	Cause          string            `json:"-"`
 	Failures       []apitype.Failure `json:"-"`
 }

@@ -696,6 +696,34 @@ paths:
           schema:
             type: string
         - in: query
+          name: type
+          schema:
+            type: string
+        - in: query
+          name: error
+          schema:
+            type: string
+        - in: query
+          name: fingerprint
+          schema:
+            type: string
+        - in: query
+          name: since
+          schema:
+            type: string
+        - in: query
+          name: until
+          schema:
+            type: string
+        - in: query
+          name: order
+          schema:
+            type: string
+        - in: query
+          name: limit
+          schema:
+            type: string
+        - in: query
           name: after
           schema:
             type: string
@@ -768,6 +796,30 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/dlq/discard/selected:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/DiscardRequest'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Discarded'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
   /v1/dlq/export:
     get:
       description: Needs operator and consumer.
@@ -784,11 +836,82 @@ paths:
           name: state
           schema:
             type: string
+        - in: query
+          name: type
+          schema:
+            type: string
+        - in: query
+          name: error
+          schema:
+            type: string
+        - in: query
+          name: fingerprint
+          schema:
+            type: string
+        - in: query
+          name: since
+          schema:
+            type: string
+        - in: query
+          name: until
+          schema:
+            type: string
       responses:
         2XX:
           content:
             application/x-ndjson:
               schema: {}
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/dlq/groups:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: query
+          name: channel
+          schema:
+            type: string
+        - in: query
+          name: emitter
+          schema:
+            type: string
+        - in: query
+          name: state
+          schema:
+            type: string
+        - in: query
+          name: type
+          schema:
+            type: string
+        - in: query
+          name: error
+          schema:
+            type: string
+        - in: query
+          name: fingerprint
+          schema:
+            type: string
+        - in: query
+          name: since
+          schema:
+            type: string
+        - in: query
+          name: until
+          schema:
+            type: string
+        - in: query
+          name: stale
+          schema:
+            type: boolean
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Groups'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -813,6 +936,50 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/ActResult'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/emitters:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: query
+          name: channel
+          schema:
+            type: string
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/EmitterList'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/emitters/{channel}/{emitter}:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: path
+          name: emitter
+          required: true
+          schema:
+            type: string
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/EmitterDetail'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -886,6 +1053,74 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/emitters/{channel}/{emitter}/retry:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: path
+          name: emitter
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Retried'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/emitters/{channel}/{emitter}/test:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: path
+          name: emitter
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/EmitterTest'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
   /v1/events/{id}:
     get:
       description: Needs viewer.
@@ -909,6 +1144,33 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Explained'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/history:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: query
+          name: channel
+          schema:
+            type: string
+        - in: query
+          name: emitter
+          schema:
+            type: string
+        - in: query
+          name: last
+          schema:
+            type: string
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/History'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1233,6 +1495,25 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/status:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: query
+          name: top
+          schema:
+            type: string
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Status'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
 components:
   responses:
     Problem:
@@ -1458,6 +1739,75 @@ components:
             type: string
           type: array
       type: object
+    ChannelRate:
+      properties:
+        accepted:
+          format: int64
+          type: integer
+        emitters:
+          format: int64
+          type: integer
+        inbound:
+          type: boolean
+        name:
+          type: string
+        recent:
+          $ref: '#/components/schemas/Rates'
+        sources:
+          format: int64
+          type: integer
+      type: object
+    ChannelSource:
+      properties:
+        accepted:
+          format: int64
+          type: integer
+        channel:
+          type: string
+        duplicates:
+          format: int64
+          type: integer
+        epoch:
+          format: int64
+          type: integer
+        error:
+          type: string
+        failures:
+          format: int64
+          type: integer
+        gap_since:
+          type: string
+        gauges:
+          additionalProperties:
+            type: number
+          type: object
+        last_commit:
+          type: string
+        name:
+          type: string
+        owner:
+          type: string
+        poisoned:
+          format: int64
+          type: integer
+        removed:
+          type: boolean
+        state:
+          type: string
+      type: object
+    CheckStep:
+      properties:
+        detail:
+          type: string
+        ok:
+          type: boolean
+        path:
+          type: string
+        subject:
+          type: string
+        warning:
+          type: boolean
+      type: object
     Cluster:
       properties:
         applied_index:
@@ -1532,7 +1882,7 @@ components:
           type: string
         findings:
           items:
-            $ref: '#/components/schemas/Finding'
+            $ref: '#/components/schemas/CheckStep'
           type: array
         node:
           type: string
@@ -1561,6 +1911,8 @@ components:
           type: string
         event_source:
           type: string
+        event_type:
+          type: string
         events:
           format: int64
           type: integer
@@ -1568,6 +1920,8 @@ components:
           items:
             $ref: '#/components/schemas/Failure'
           type: array
+        fingerprint:
+          type: string
         id:
           type: string
         in_replay:
@@ -1665,6 +2019,167 @@ components:
         suffrage:
           type: string
       type: object
+    DiscardRequest:
+      properties:
+        channel:
+          type: string
+        dry_run:
+          type: boolean
+        emitter:
+          type: string
+        error:
+          type: string
+        fingerprint:
+          type: string
+        reason:
+          type: string
+        since:
+          type: string
+        state:
+          type: string
+        type:
+          type: string
+        until:
+          type: string
+      type: object
+    Discarded:
+      properties:
+        discarded:
+          format: int64
+          type: integer
+        in_replay:
+          format: int64
+          type: integer
+        remaining:
+          format: int64
+          type: integer
+        selected:
+          format: int64
+          type: integer
+        until:
+          type: string
+        warnings:
+          items:
+            type: string
+          type: array
+      type: object
+    Emitter:
+      properties:
+        backlog:
+          $ref: '#/components/schemas/Usage'
+        channel:
+          type: string
+        destination:
+          type: string
+        detail:
+          type: string
+        in_flight:
+          format: int64
+          type: integer
+        kind:
+          type: string
+        last_failure:
+          $ref: '#/components/schemas/Failure'
+        last_success:
+          type: string
+        ledger:
+          $ref: '#/components/schemas/LedgerRow'
+        name:
+          type: string
+        next_attempt:
+          type: string
+        oldest_pending:
+          type: string
+        pace:
+          type: number
+        parked_keys:
+          format: int64
+          type: integer
+        recent:
+          $ref: '#/components/schemas/Rates'
+        retrying:
+          format: int64
+          type: integer
+        since:
+          type: string
+        state:
+          type: string
+      type: object
+    EmitterDetail:
+      properties:
+        backlog:
+          $ref: '#/components/schemas/Usage'
+        channel:
+          type: string
+        destination:
+          type: string
+        detail:
+          type: string
+        findings:
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        in_flight:
+          format: int64
+          type: integer
+        kind:
+          type: string
+        last_failure:
+          $ref: '#/components/schemas/Failure'
+        last_success:
+          type: string
+        ledger:
+          $ref: '#/components/schemas/LedgerRow'
+        name:
+          type: string
+        next_attempt:
+          type: string
+        oldest_pending:
+          type: string
+        pace:
+          type: number
+        parked_keys:
+          format: int64
+          type: integer
+        recent:
+          $ref: '#/components/schemas/Rates'
+        retrying:
+          format: int64
+          type: integer
+        since:
+          type: string
+        state:
+          type: string
+      type: object
+    EmitterList:
+      properties:
+        emitters:
+          items:
+            $ref: '#/components/schemas/Emitter'
+          type: array
+        silent:
+          items:
+            type: string
+          type: array
+      type: object
+    EmitterTest:
+      properties:
+        detail:
+          type: string
+        event_id:
+          type: string
+        node:
+          type: string
+        ok:
+          type: boolean
+        response:
+          type: string
+        status:
+          format: int64
+          type: integer
+        took:
+          type: string
+      type: object
     Explained:
       properties:
         events:
@@ -1711,16 +2226,34 @@ components:
       type: object
     Finding:
       properties:
-        detail:
+        alerts:
+          items:
+            type: string
+          type: array
+        cause:
           type: string
-        ok:
-          type: boolean
-        path:
+        channel:
           type: string
-        subject:
+        command:
           type: string
-        warning:
-          type: boolean
+        consequence:
+          type: string
+        emitter:
+          type: string
+        kind:
+          type: string
+        node:
+          type: string
+        remedy:
+          type: string
+        severity:
+          type: string
+        since:
+          type: string
+        source:
+          type: string
+        title:
+          type: string
       type: object
     GapDecision:
       properties:
@@ -1731,11 +2264,79 @@ components:
         source:
           type: string
       type: object
+    Group:
+      properties:
+        channel:
+          type: string
+        class:
+          type: string
+        emitter:
+          type: string
+        events:
+          format: int64
+          type: integer
+        example:
+          type: string
+        fingerprint:
+          type: string
+        first:
+          type: string
+        last:
+          type: string
+        last_hour:
+          items:
+            format: int64
+            type: integer
+          type: array
+        reason:
+          type: string
+        response:
+          type: string
+        state:
+          type: string
+        status:
+          format: int64
+          type: integer
+        type:
+          type: string
+      type: object
+    Groups:
+      properties:
+        complete:
+          type: boolean
+        events:
+          format: int64
+          type: integer
+        groups:
+          items:
+            $ref: '#/components/schemas/Group'
+          type: array
+        unread:
+          format: int64
+          type: integer
+      type: object
     Health:
       properties:
         node_id:
           type: string
         status:
+          type: string
+      type: object
+    History:
+      properties:
+        from:
+          type: string
+        points:
+          items:
+            $ref: '#/components/schemas/Point'
+          type: array
+        silent:
+          items:
+            type: string
+          type: array
+        step:
+          type: string
+        to:
           type: string
       type: object
     Job:
@@ -1845,6 +2446,8 @@ components:
           type: string
         error:
           type: string
+        fingerprint:
+          type: string
         force:
           type: boolean
         from_index:
@@ -1862,9 +2465,13 @@ components:
           type: string
         since:
           type: string
+        state:
+          type: string
         to:
           type: string
         type:
+          type: string
+        until:
           type: string
       type: object
     JobState:
@@ -1925,6 +2532,9 @@ components:
           type: integer
         owner:
           type: string
+        parked:
+          format: int64
+          type: integer
         paused:
           type: boolean
         pending:
@@ -1999,6 +2609,22 @@ components:
         suffrage:
           type: string
       type: object
+    Node:
+      properties:
+        id:
+          type: string
+        leader:
+          type: boolean
+        owns:
+          format: int64
+          type: integer
+        reason:
+          type: string
+        state:
+          type: string
+        voter:
+          type: boolean
+      type: object
     Offset:
       properties:
         closed:
@@ -2068,6 +2694,25 @@ components:
         source:
           type: string
       type: object
+    Point:
+      properties:
+        accepted:
+          type: number
+        at:
+          type: string
+        delivered:
+          type: number
+        failed:
+          type: number
+        mean_seconds:
+          type: number
+        oldest_seconds:
+          type: number
+        p99_seconds:
+          type: number
+        pending:
+          type: number
+      type: object
     Problem:
       properties:
         byte:
@@ -2123,6 +2768,23 @@ components:
           format: int64
           type: integer
       type: object
+    Rates:
+      properties:
+        accepted:
+          type: number
+        delivered:
+          type: number
+        failed:
+          type: number
+        mean_seconds:
+          type: number
+        oldest_seconds:
+          type: number
+        p99_seconds:
+          type: number
+        pending:
+          type: number
+      type: object
     ReasonRequest:
       properties:
         reason:
@@ -2142,6 +2804,14 @@ components:
           type: string
         state:
           type: string
+      type: object
+    Retried:
+      properties:
+        keys:
+          format: int64
+          type: integer
+        probe:
+          type: boolean
       type: object
     RingHash:
       properties:
@@ -2497,6 +3167,75 @@ components:
           additionalProperties:
             type: string
           type: object
+      type: object
+    Status:
+      properties:
+        at:
+          type: string
+        channels:
+          items:
+            $ref: '#/components/schemas/ChannelRate'
+          type: array
+        cluster:
+          type: string
+        emitters:
+          items:
+            $ref: '#/components/schemas/Emitter'
+          type: array
+        findings:
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        headline:
+          type: string
+        more_findings:
+          format: int64
+          type: integer
+        node_id:
+          type: string
+        nodes:
+          items:
+            $ref: '#/components/schemas/Node'
+          type: array
+        sources:
+          items:
+            $ref: '#/components/schemas/ChannelSource'
+          type: array
+        summary:
+          type: string
+        totals:
+          $ref: '#/components/schemas/Totals'
+      type: object
+    Totals:
+      properties:
+        accepted:
+          format: int64
+          type: integer
+        balanced:
+          type: boolean
+        channels:
+          format: int64
+          type: integer
+        dead:
+          format: int64
+          type: integer
+        emitters:
+          format: int64
+          type: integer
+        parked:
+          format: int64
+          type: integer
+        pending:
+          format: int64
+          type: integer
+        poison:
+          format: int64
+          type: integer
+        recent:
+          $ref: '#/components/schemas/Rates'
+        sources:
+          format: int64
+          type: integer
       type: object
     TransferRequest:
       properties:

@@ -142,8 +142,14 @@ type Status struct {
 	// ReplaysAt is the time until which a rate limit delays scheduled replays and jobs.
 	ReplaysAt time.Time
 
+	// ProbeAt is the time of the next probe, while the breaker is open.
+	ProbeAt time.Time
+	// LastOK is the time of the latest success, and FailingSince that of the first failure since the destination last
+	// judged a batch. LastFailure is the latest attempt that did not succeed. They are zero if there is none.
+	LastOK, FailingSince time.Time
+	LastFailure          delivery.Attempt
+
 	ramping bool
-	lastOK  time.Time
 }
 
 // Status returns the current state.
@@ -153,8 +159,20 @@ func (t *Target) Status() Status {
 	h := &t.throttle
 	return Status{
 		Open: h.repeats.isOpen(), OpenSince: h.repeats.since, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
-		ramping: h.limit < h.slots, lastOK: h.lastOK,
+		ProbeAt: h.repeats.probeAt, LastOK: h.lastOK, FailingSince: h.failingSince, LastFailure: h.lastFailure, ramping: h.limit < h.slots,
 	}
+}
+
+// ProbeNow ends the pause before the next probe, and reports whether the breaker is open.
+func (t *Target) ProbeNow(now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, b := range []*breaker{&t.throttle.fresh, &t.throttle.repeats} {
+		if b.isOpen() {
+			b.probeAt = now
+		}
+	}
+	return t.throttle.repeats.isOpen()
 }
 
 // Healthy reports whether the destination runs at full speed, and can thus take replays too.
@@ -163,4 +181,4 @@ func (s Status) Healthy(now time.Time) bool {
 }
 
 // WorkedSince reports whether the destination has accepted a request since then, and the breaker is closed.
-func (s Status) WorkedSince(then time.Time) bool { return !s.Open && s.lastOK.After(then) }
+func (s Status) WorkedSince(then time.Time) bool { return !s.Open && s.LastOK.After(then) }

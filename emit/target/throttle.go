@@ -34,6 +34,8 @@ type throttle struct {
 	refusing       bool    // the latest failure was a rate limit
 	lastAlive      time.Time
 	lastOK         time.Time
+	failingSince   time.Time // only for Status, like lastFailure
+	lastFailure    delivery.Attempt
 
 	slots     int // from the spec's concurrency
 	limit     int // slots that may be used now
@@ -145,6 +147,9 @@ func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
 func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 	kind := kinds[a.Kind]
 	limited := !res.OK && RateLimited(res.Status, res.RetryAfter)
+	if !res.OK {
+		t.lastFailure = delivery.Attempt{At: now, Class: res.Class, Status: res.Status, Reason: res.Reason, Body: res.Body}
+	}
 	if limited && kind.replay && !kind.forced {
 		t.replayAt = later(t.replayAt, now.Add(RetryDelay(t.retry, t.seed, 1, res.RetryAfter)))
 	}
@@ -173,7 +178,7 @@ func (t *throttle) succeeded(now time.Time, took bool) {
 	if t.fresh.isOpen() {
 		t.limit = min(firstLimit, t.slots)
 	}
-	t.fresh, t.repeats, t.lastAlive = breaker{}, breaker{}, now
+	t.fresh, t.repeats, t.lastAlive, t.failingSince = breaker{}, breaker{}, now, time.Time{}
 	if took {
 		t.lastOK = now
 	}
@@ -184,6 +189,7 @@ func (t *throttle) failed(now time.Time, a ticket) {
 		return
 	}
 	kind := kinds[a.Kind]
+	t.failingSince = cmp.Or(t.failingSince, now)
 	if b := t.breakerOf(kind); a.probe && b.isOpen() {
 		t.pause(now, b)
 	}

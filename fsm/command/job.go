@@ -47,6 +47,14 @@ type JobStart struct {
 	Since     int64  // lowest stamp of the event, or of the dead letter
 	FromIndex uint64 // lowest log index of the event
 	Interval  int64  // nanoseconds per event; 0 means no rate limit
+	Group
+}
+
+// Group narrows a selection of dead letters. Its zero value selects all. Any other needs feature level 5.
+type Group struct {
+	Until       int64 // highest stamp of the dead letter
+	Fingerprint delivery.Fingerprint
+	OnlyPoison  bool
 }
 
 // JobControl pauses, resumes or cancels a job.
@@ -98,12 +106,13 @@ func decodeJobStart(r *wire.Reader) Command { return ReadJobStart(r) }
 const (
 	jobForce = 1 << iota
 	jobIgnoreFilter
+	jobGroup
 )
 
 // AppendJobStart appends the encoding used in the command and in rows:
 //
 //	| id [16] | channel n | emitter n | target n | from log b | flags 1 | new ids b | type s | error s | since z |
-//	| from index n | interval z |
+//	| from index n | interval z | with the flag 4: until z | fingerprint n | only poison b |
 func AppendJobStart(dst []byte, c JobStart) []byte {
 	dst = wire.AppendUint(append(dst, c.ID[:]...), c.ChannelIndex)
 	dst = wire.AppendUint(wire.AppendUint(dst, c.EmitterIndex), c.Target)
@@ -114,20 +123,32 @@ func AppendJobStart(dst []byte, c JobStart) []byte {
 	if c.IgnoreFilter {
 		flags |= jobIgnoreFilter
 	}
+	if c.Group != (Group{}) {
+		flags |= jobGroup
+	}
 	dst = wire.AppendBool(append(wire.AppendBool(dst, c.FromLog), flags), c.NewIDs)
 	dst = wire.AppendString(wire.AppendString(dst, c.Type), c.Error)
-	return wire.AppendInt(wire.AppendUint(wire.AppendInt(dst, c.Since), c.FromIndex), c.Interval)
+	dst = wire.AppendInt(wire.AppendUint(wire.AppendInt(dst, c.Since), c.FromIndex), c.Interval)
+	if flags&jobGroup != 0 {
+		dst = wire.AppendBool(wire.AppendUint(wire.AppendInt(dst, c.Until), uint64(c.Fingerprint)), c.OnlyPoison)
+	}
+	return dst
 }
 
 // ReadJobStart is the inverse of AppendJobStart.
 func ReadJobStart(r *wire.Reader) JobStart {
 	c := JobStart{ID: readJobID(r), EmitterRef: readEmitterRef(r), Target: r.Uint(), FromLog: r.Bool()}
 	flags := r.Byte()
-	if flags > jobForce|jobIgnoreFilter {
+	if flags > jobForce|jobIgnoreFilter|jobGroup {
 		r.Fail("job flags %d", flags)
 	}
 	c.Force, c.IgnoreFilter, c.NewIDs = flags&jobForce != 0, flags&jobIgnoreFilter != 0, r.Bool()
 	c.Type, c.Error, c.Since, c.FromIndex, c.Interval = r.String(maxText), r.String(maxName), r.Int(), r.Uint(), r.Int()
+	if flags&jobGroup != 0 {
+		if c.Group = (Group{Until: r.Int(), Fingerprint: delivery.Fingerprint(r.Uint32()), OnlyPoison: r.Bool()}); c.Group == (Group{}) {
+			r.Fail("empty group")
+		}
+	}
 	return c
 }
 

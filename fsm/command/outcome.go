@@ -25,6 +25,8 @@ type Outcome struct {
 	Batch [16]byte
 	// Wait is for Failed only, and needs feature level 4.
 	Wait Wait
+	// Fingerprint is for Dead and Poison only, and needs feature level 5.
+	Fingerprint delivery.Fingerprint
 }
 
 // Wait describes how a batch waits after a failed attempt.
@@ -35,8 +37,11 @@ type Wait struct {
 	Parked bool // its retries are used up
 }
 
-// hasWait is set in the kind of an outcome that ends with a Wait.
-const hasWait = 0x80
+// These are set in the kind of an outcome that ends with a Wait, or with a Fingerprint.
+const (
+	hasWait        = 0x80
+	hasFingerprint = 0x40
+)
 
 // Append appends w, for outcomes and for the state.
 //
@@ -50,7 +55,7 @@ func ReadWait(r *wire.Reader) Wait {
 	return Wait{RetryAfter: r.Int(), Head: readPosition(r), Parked: r.Bool()}
 }
 
-// appendOutcome appends one outcome, followed by its Wait if it has one.
+// appendOutcome appends one outcome, followed by its Wait and its Fingerprint (n) if it has them.
 //
 //	+-------+------------+------+----------+------+-------+--------+--------+-------+---------------------------+------------+
 //	| first | last-first | kind | attempts | at   | class | status | reason | count | positions, as differences | batch |
@@ -64,6 +69,9 @@ func appendOutcome(dst []byte, o *Outcome) []byte {
 	if o.Wait != (Wait{}) {
 		kind |= hasWait
 	}
+	if o.Fingerprint != 0 {
+		kind |= hasFingerprint
+	}
 	dst = wire.AppendUint(append(dst, kind), uint64(o.Attempts))
 	dst = append(wire.AppendWord(dst, uint64(o.At)), byte(o.Class))
 	dst = wire.AppendUint(dst, uint64(o.Status))
@@ -74,6 +82,9 @@ func appendOutcome(dst []byte, o *Outcome) []byte {
 	}
 	if kind&hasWait != 0 {
 		dst = o.Wait.Append(dst)
+	}
+	if kind&hasFingerprint != 0 {
+		dst = wire.AppendUint(dst, uint64(o.Fingerprint))
 	}
 	return dst
 }
@@ -86,7 +97,7 @@ func readOutcome(r *wire.Reader) Outcome {
 		r.Fail("outcome ends before it begins")
 	}
 	kind := r.Byte()
-	o.Kind = delivery.Kind(kind &^ hasWait)
+	o.Kind = delivery.Kind(kind &^ (hasWait | hasFingerprint))
 	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Filtered) {
 		r.Fail("outcome kind %d", o.Kind)
 	}
@@ -107,6 +118,11 @@ func readOutcome(r *wire.Reader) Outcome {
 	if kind&hasWait != 0 {
 		if o.Wait = ReadWait(r); o.Wait == (Wait{}) {
 			r.Fail("empty wait")
+		}
+	}
+	if kind&hasFingerprint != 0 {
+		if o.Fingerprint = delivery.Fingerprint(r.Uint32()); o.Fingerprint == 0 {
+			r.Fail("empty fingerprint")
 		}
 	}
 	return o

@@ -28,6 +28,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
+	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/explain"
@@ -94,7 +95,9 @@ type Deps struct {
 	Offsets OffsetsPublisher
 	Secrets *secret.Store
 
+	Diagnosis   *diagnose.Service
 	DeadLetters *deadletter.Service
+	Catalog     *deadletter.Catalog
 	Volume      *dlq.Volume
 	Jobs        *job.Service
 	Scan        time.Duration // the interval of scheduled replays

@@ -93,7 +93,7 @@ func (c *pluginChecker) exact(u pluginUse, d *plugin.Description) error {
 
 // check has each plugin of the channel try its connection, with this node's secrets. The sources go first, because
 // the sinks get their outlines.
-func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apitype.Finding {
+func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apitype.CheckStep {
 	uses, n := pluginUses(channel), len(channel.Sources)
 	results := make([]checkResult, len(uses))
 	c.each(ctx, uses[:n], func(i int, u pluginUse) { results[i] = c.checkOne(ctx, u, nil) })
@@ -109,7 +109,7 @@ func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apit
 	c.each(ctx, uses[n:], func(i int, u pluginUse) {
 		results[n+i] = c.checkOne(ctx, u, pluginsink.Upstream(channel, u.emitter, sources))
 	})
-	found := []apitype.Finding{}
+	found := []apitype.CheckStep{}
 	for _, r := range results {
 		found = append(found, r.findings...)
 	}
@@ -117,7 +117,7 @@ func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apit
 }
 
 type checkResult struct {
-	findings  []apitype.Finding
+	findings  []apitype.CheckStep
 	connector string
 	outline   []byte
 }
@@ -125,7 +125,7 @@ type checkResult struct {
 // checkOne begins with a finding for the plugin itself. upstream is nil for a source.
 func (c *pluginChecker) checkOne(ctx context.Context, u pluginUse, upstream *plugin.Upstream) checkResult {
 	r, err := c.ask(ctx, u, upstream)
-	first := apitype.Finding{Path: u.path, Subject: "plugin", OK: err == nil}
+	first := apitype.CheckStep{Path: u.path, Subject: "plugin", OK: err == nil}
 	if err != nil {
 		first.Detail = foreign.Reveal(err)
 	}
@@ -155,7 +155,7 @@ func (c *pluginChecker) ask(ctx context.Context, u pluginUse, upstream *plugin.U
 		if len(r.findings) == maxFindings {
 			return r, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
 		}
-		r.findings = append(r.findings, apitype.Finding{
+		r.findings = append(r.findings, apitype.CheckStep{
 			Path: u.path, Subject: p.Text(f.Subject).For(true), OK: f.Ok, Warning: f.Ok && f.Warning, Detail: p.Text(f.Detail).For(true),
 		})
 	}

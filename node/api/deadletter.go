@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/storage/logread"
 )
 
@@ -30,6 +32,7 @@ func deadLetterOf(d fsm.DeadLetter) apitype.DeadLetter {
 		ID: d.ID, Channel: d.Channel, Emitter: d.Emitter, Position: apitype.Position(d.Position), State: d.State, Class: d.Class.String(),
 		Status: int(d.Status), Attempts: d.Attempts, Reason: d.Reason, DeadLetteredAt: apitype.Timestamp(d.Stamp), Owner: d.Owner, Epoch: d.Epoch,
 		BatchID: d.BatchID, Redeliveries: d.Redeliveries, MaxRetries: d.MaxRetries, InReplay: d.Claimed, Events: d.StuckEvents,
+		Fingerprint: d.Fingerprint.String(),
 	}
 }
 
@@ -37,21 +40,17 @@ func deadLetterOf(d fsm.DeadLetter) apitype.DeadLetter {
 func (a deadLetterAPI) listDeadLetters(r *http.Request) (none list[apitype.DeadLetterPage], _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
-	if prob := a.fresh(ctx, r); prob != nil {
+	q, prob := a.letterQueryOf(r)
+	if prob == nil {
+		prob = cmp.Or(a.fresh(ctx, r), waitForCore(ctx))
+	}
+	if prob != nil {
 		return none, prob
 	}
-	q := r.URL.Query()
-	query := fsm.LetterQuery{Channel: q.Get("channel"), Emitter: q.Get("emitter"), State: q.Get("state"), Limit: maxDeadLetters}
-	if after := q.Get("after"); after != "" {
-		c := &query.After
-		if n, err := fmt.Sscanf(after, "%d.%d.%d", &c.ChannelIndex, &c.EmitterIndex, &c.Seq); n != 3 || err != nil {
-			return none, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", after))
-		}
+	page, more, err := a.deps.Catalog.Page(ctx, q)
+	if err != nil {
+		return none, selectProblem(err)
 	}
-	if prob := waitForCore(ctx); prob != nil {
-		return none, prob
-	}
-	page, next, more := a.deps.Machine.DeadLetterPage(query)
 	out := []apitype.DeadLetter{}
 	for _, d := range page {
 		out = append(out, deadLetterOf(d))
@@ -61,9 +60,25 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (none list[apitype.DeadL
 	}
 	answer := apitype.DeadLetterPage{DeadLetters: []apitype.DeadLetter{}, Truncated: more}
 	if more {
-		answer.Next = fmt.Sprintf("%d.%d.%d", next.ChannelIndex, next.EmitterIndex, next.Seq)
+		last := page[len(page)-1]
+		answer.Next = fmt.Sprintf("%d.%d.%d", last.ChannelIndex, last.EmitterIndex, last.Seq)
 	}
 	return listOf(answer, out, itself), nil
+}
+
+func (a deadLetterAPI) letterQueryOf(r *http.Request) (q deadletter.PageQuery, prob *problem) {
+	if q.Selector, prob = a.selectorOf(r); prob != nil {
+		return q, prob
+	}
+	if after := r.URL.Query().Get("after"); after != "" {
+		c := &q.After
+		if n, err := fmt.Sscanf(after, "%d.%d.%d", &c.ChannelIndex, &c.EmitterIndex, &c.Seq); n != 3 || err != nil {
+			return q, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", after))
+		}
+	}
+	q.Newest = r.URL.Query().Get("order") == "newest"
+	q.Limit, prob = numberOf(r, "limit", maxDeadLetters, 1, maxDeadLetters)
+	return q, prob
 }
 
 // nameEvents fills in event ids and sources until it has read left bytes of payload, has maxNameBytes, or ctx ends.
@@ -86,7 +101,8 @@ func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, ou
 		}
 		if e, err := it.Request.Event(it.I); err == nil {
 			out[i].EventID, out[i].EventSource = strings.Clone(e.ID), strings.Clone(e.Source) // lets go of the request
-			names += len(e.ID) + len(e.Source)
+			out[i].EventType = strings.Clone(e.Type)
+			names += len(e.ID) + len(e.Source) + len(e.Type)
 		}
 	}
 }
@@ -132,7 +148,7 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) apitype.Dead
 	if err != nil {
 		return out
 	}
-	out.EventID, out.EventSource = e.ID, e.Source
+	out.EventID, out.EventSource, out.EventType = e.ID, e.Source, e.Type
 	if it.Request.Envelope(it.I).Flags&event.FlagPoison != 0 {
 		out.Cause = a.causeOfPoison(r, ch, e)
 	}

@@ -83,6 +83,7 @@ var (
 	// choices lists the values of enumerated parameters.
 	choices = map[string][]string{
 		"detail": onOff, "discard": onOff, "dry_run": onOff, "force": onOff, "open": onOff, "stale": onOff,
+		"last":  {"15m", "1h", "24h", "7d", ""},
 		"order": {"newest", "oldest", ""}, "state": {"dead", "poison", "parked", "retrying", ""},
 	}
 )

@@ -29,11 +29,15 @@ import (
 	"penstock/internal/vfs/memfs"
 	"penstock/node/access"
 	"penstock/node/audit"
+	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
+	"penstock/node/history"
 	"penstock/node/ingest"
+	"penstock/node/ingest/source"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
@@ -83,13 +87,20 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
 	})
 	reader := logread.New(b.Log, b.Machine, 1<<20)
+	catalog := deadletter.NewCatalog(deadletter.CatalogDeps{Machine: b.Machine, Reader: reader, Cores: places})
+	forecast := retention.NewForecast(b.Machine, b.Log, 1000)
+	diagnosis := diagnose.New(diagnose.Deps{
+		NodeID: "n1", Name: "n1", Cluster: b, Machine: b.Machine, Runners: owner.New(owner.Deps{NodeID: "n1"}), Catalog: catalog, Forecast: forecast,
+		Sources: func(string) map[uint64]source.Health { return nil }, Ready: func() error { return nil }, Rings: new(history.Rings),
+	})
 	return &surface{Bed: b, t: t, api: New(cfg.Timeout, Deps{
+		Catalog: catalog, Diagnosis: diagnosis,
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
 		Secrets: secrets, Ingest: service, Cores: places,
 		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters),
 		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Filters: filters, Logger: log}),
 		Alive:        filters.Check,
-		Forecast:     retention.NewForecast(b.Machine, b.Log, 1000),
+		Forecast:     forecast,
 		CheckStorage: func(*spec.Channel) error { return nil },
 		InDataDir:    emit.SinkDeps{DataDir: "/data"}.InDataDir,
 		Ready:        func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),

@@ -3,13 +3,14 @@ package api
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/node/dispatch/deadletter"
 )
 
 func jobKind(fromLog bool) string {
@@ -19,11 +20,6 @@ func jobKind(fromLog bool) string {
 	return apitype.JobDeadLetters
 }
 
-// maxJobType leaves room for the rest of the selection in an audit record.
-const maxJobType = 512
-
-var jobError = regexp.MustCompile(`^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)?$`)
-
 func validateJob(req *apitype.JobRequest) error {
 	fromLog := req.Kind == apitype.JobDelivered
 	switch {
@@ -31,14 +27,14 @@ func validateJob(req *apitype.JobRequest) error {
 		return fmt.Errorf("kind %.64q: want %s or %s", req.Kind, apitype.JobDeadLetters, apitype.JobDelivered)
 	case req.Channel == "" || req.Emitter == "":
 		return errors.New("channel and emitter: both are required")
-	case len(req.Type) > maxJobType:
-		return fmt.Errorf("type: got %d bytes, want at most %d", len(req.Type), maxJobType)
-	case strings.Contains(strings.TrimSuffix(req.Type, ".*"), "*"):
-		return fmt.Errorf("type %.64q: * is allowed only at the end and after a dot, as in order.*", req.Type)
-	case !jobError.MatchString(req.Error):
-		return fmt.Errorf("error %.64q: want a status (404), a range (4xx), transient, permanent, auth or poison", req.Error)
 	case fromLog && (req.To != "" || req.Error != "" || req.Force || req.IgnoreFilter):
 		return errors.New("to, error, force and ignore_filter: only for dead letters")
+	case fromLog && req.State+req.Fingerprint+req.Until != "":
+		return errors.New("state, fingerprint and until: only for dead letters")
+	case req.State == fsm.StateParked || req.State == fsm.StateRetrying:
+		return errors.New("state: " + req.State + " events are still pending, so no job sends them; retry the emitter instead")
+	case req.State == fsm.StatePoison && !req.Force:
+		return errors.New("state: poison is replayed only with force (--force)")
 	case fromLog && req.Since == "" && req.FromIndex == 0:
 		return errors.New("since or from_index: one is required for delivered events")
 	case req.To == req.Emitter:
@@ -54,10 +50,13 @@ func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err
 	if err := validateJob(req); err != nil {
 		return c, err
 	}
-	c = command.JobStart{
-		FromLog: req.Kind == apitype.JobDelivered, Force: req.Force, NewIDs: req.NewIDs, Type: req.Type, Error: req.Error, FromIndex: req.FromIndex,
-		IgnoreFilter: req.IgnoreFilter,
+	s, err := deadletter.ParseSelector(req.Selector, now)
+	if err != nil {
+		return c, err
 	}
+	c = s.Job
+	c.FromLog, c.NewIDs, c.FromIndex, c.IgnoreFilter = req.Kind == apitype.JobDelivered, req.NewIDs, req.FromIndex, req.IgnoreFilter
+	c.Force, c.OnlyPoison = req.Force && req.State != fsm.StateDead, req.State == fsm.StatePoison
 	if req.Rate != "" {
 		rate, err := spec.ParseRate(req.Rate)
 		if err != nil {
@@ -65,22 +64,7 @@ func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err
 		}
 		c.Interval = int64(rate.Interval())
 	}
-	if req.Since != "" {
-		c.Since, err = parseSince(req.Since, now)
-	}
-	return c, err
-}
-
-// parseSince returns the stamp for a duration or a time.
-func parseSince(text string, now time.Time) (int64, error) {
-	age, err := time.ParseDuration(text)
-	if at, timeErr := time.Parse(time.RFC3339, text); timeErr == nil {
-		age, err = now.Sub(at), nil
-	}
-	if err != nil || age < 0 {
-		return 0, fmt.Errorf("since %.64q: want a duration such as 2h, or a past time such as 2026-01-02T15:04:05Z", text)
-	}
-	return max(now.UnixNano()-int64(age), 0), nil
+	return c, nil
 }
 
 // selectionText lists the options that are set, for people.
@@ -91,12 +75,12 @@ func selectionText(c command.JobStart) string {
 			parts = append(parts, text)
 		}
 	}
-	add(c.Type != "", "type "+c.Type)
-	add(c.Error != "", "error "+c.Error)
-	add(c.Since > 0, "since "+apitype.Timestamp(c.Since))
+	shared := (&deadletter.Selector{Job: c}).String()
+	add(shared != "", shared)
 	add(c.FromIndex > 0, fmt.Sprint("from index ", c.FromIndex))
 	add(c.Interval > 0, fmt.Sprint("one event every ", time.Duration(c.Interval)))
-	add(c.Force, "poison too")
+	add(c.Force && !c.OnlyPoison, "poison too")
+	add(c.OnlyPoison, "only poison")
 	add(c.IgnoreFilter, "ignore_filter")
 	add(c.NewIDs, "new ids")
 	return strings.Join(parts, ", ")

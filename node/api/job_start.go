@@ -13,7 +13,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
-	"penstock/node/dispatch/deadletter"
+	"penstock/internal/words"
 	"penstock/node/dispatch/job"
 )
 
@@ -45,10 +45,10 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startA
 	case prob != nil:
 		return none, a.reject(ctx, act, prob)
 	case req.DryRun:
-		return a.dryRun(ctx, &j)
+		return a.dryRun(ctx, &j, a.untouched(ctx, &req))
 	}
 	first, _ := a.preview(ctx, &j, 1) // only for a warning; the owner retries a failed read
-	warnings := a.warnings(&j, first)
+	warnings := append(a.untouched(ctx, &req), a.warnings(&j, first)...)
 	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart), "all"))
 	err := a.deps.Audit.Do(ctx, act, func(intent [16]byte) (string, string) {
 		j.ID, j.Actor = intent, act.Actor
@@ -72,15 +72,10 @@ func (a jobAPI) plan(req *apitype.JobRequest) (j fsm.Job, prob *problem) {
 	if err != nil {
 		return j, badRequest(err.Error()).notCommitted()
 	}
-	ch, prob := a.localChannel(req.Channel)
-	if prob != nil {
-		return j, prob
-	}
 	var ends [2]fsm.EmitterInfo
 	for i, name := range []string{req.Emitter, cmp.Or(req.To, req.Emitter)} {
-		var ok bool
-		if ends[i], ok = a.deps.Machine.EmitterNamed(ch.Index, name); !ok {
-			return j, noSuchEmitter(deadletter.UnknownEmitter(ch, name).Error())
+		if ends[i], prob = a.localEmitter(req.Channel, name); prob != nil {
+			return j, prob
 		}
 	}
 	c.EmitterRef, c.Target = ends[0].EmitterRef, ends[1].EmitterIndex
@@ -107,16 +102,32 @@ func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Prev
 	return p, nil
 }
 
-func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job) (startAnswer, *problem) {
+func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (startAnswer, *problem) {
 	p, prob := a.preview(ctx, j, math.MaxUint64)
 	out := apitype.JobPreview{
 		DryRun: true, Complete: p.Complete, Total: j.Total, Selected: p.Selected, Batches: p.Batches, Skipped: p.Skipped,
-		Gone: j.Expired + p.Gone, Warnings: a.warnings(j, p),
+		Gone: j.Expired + p.Gone, Warnings: append(warnings, a.warnings(j, p)...),
 	}
 	if !p.Complete {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", p.Selected+p.Skipped+p.Gone, j.Total))
 	}
 	return startAnswer{other: &out}, prob
+}
+
+// untouched warns of the events that fit a valid request's selector, but that no job sends.
+func (a jobAPI) untouched(ctx context.Context, req *apitype.JobRequest) (all []string) {
+	s, _ := a.parseSelector(req.Selector)
+	if req.Kind != apitype.JobDeadLetters || s.State != "" {
+		return nil
+	}
+	all = a.leftParked(ctx, s, "send them with: penstock emitter retry "+req.Channel+"/"+req.Emitter)
+	if s.State = fsm.StatePoison; req.Force {
+		return all
+	}
+	if n := a.countSelected(ctx, s); n > 0 {
+		all = append(all, "this leaves out "+words.Count(n, "poison event")+"; poison needs force (--force)")
+	}
+	return all
 }
 
 // warnings lists the ways in which a job may do less, or more, than the operator expects.
@@ -135,11 +146,12 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	if j.NewIDs {
 		return all
 	}
-	if !j.Resolves() {
+	switch {
+	case j.Resolves():
+	case target.Spec.IdempotentBy == spec.ByBatchID:
+		all = append(all, "this destination deduplicates by batch id, and the job has its own batches, so it takes the events again")
+	default:
 		all = append(all, "a destination that deduplicates by event id ignores the events that it has seen; new_ids (--new-ids) avoids this")
-		if target.Spec.IdempotentBy == spec.ByBatchID {
-			all = append(all, "this destination deduplicates by batch id, and the job has its own batches, so it takes the events again")
-		}
 	}
 	if p.Oldest != 0 {
 		all = append(all, a.lateReplay(j.TargetRef(), p.Oldest)...)

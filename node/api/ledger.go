@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"penstock/client/apitype"
+	"penstock/node/diagnose"
 )
 
 // ledger returns a channel's counts. All of them belong to the same applied index (I5).
@@ -27,11 +28,7 @@ func (a channelAPI) ledger(r *http.Request) (none apitype.Ledger, _ *problem) {
 		Balanced: true, Emitters: []apitype.LedgerRow{},
 	}
 	for _, e := range l.Rows {
-		row := apitype.LedgerRow{
-			Emitter: e.Emitter, Owner: e.Owner, Epoch: e.Epoch, Accepted: e.Accepted, Delivered: e.Delivered, Dead: e.Dead,
-			Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Filtered: e.Filtered, Pending: e.Pending,
-			Balanced: e.Balanced(), Paused: e.Paused, Draining: e.Draining, Removed: e.Removed,
-		}
+		row, _ := diagnose.LedgerRow(a.deps.Machine, ch.Index, e)
 		out.Balanced = out.Balanced && row.Balanced
 		out.Emitters = append(out.Emitters, row)
 	}

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"math"
-
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/spec"
@@ -10,20 +8,12 @@ import (
 )
 
 func outageOf(f *retention.Forecast, c fsm.ChannelInfo) *apitype.Outage {
-	out := &apitype.Outage{OnUnresolved: spec.OnUnresolvedRefuse, Log: usageOf(f.Log()), Backlogs: map[string]apitype.Usage{}}
+	out := &apitype.Outage{OnUnresolved: spec.OnUnresolvedRefuse, Log: f.Log().Answer(), Backlogs: map[string]apitype.Usage{}}
 	if c.Spec.GivesUpBacklog() {
 		out.OnUnresolved = spec.OnUnresolvedDeadLetter
 	}
 	for name, u := range f.Backlogs(c) {
-		out.Backlogs[name] = usageOf(u)
-	}
-	return out
-}
-
-func usageOf(u retention.Usage) apitype.Usage {
-	out := apitype.Usage{Bytes: u.Bytes, LimitBytes: u.Limit}
-	if seconds, ok := u.SecondsLeft(); ok {
-		out.CoversSeconds = new(math.Floor(seconds))
+		out.Backlogs[name] = u.Answer()
 	}
 	return out
 }

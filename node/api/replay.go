@@ -13,7 +13,6 @@ import (
 	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/emit"
-	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/access"
 	"penstock/node/dispatch/deadletter"
@@ -123,35 +122,50 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 	return out, nil
 }
 
-// export streams this node's records byte for byte, payloads included: ?channel=&emitter=&state=
+// export streams this node's selected records byte for byte, payloads included.
 func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
-	v := r.URL.Query()
-	if state := v.Get("state"); state == fsm.StateParked || state == fsm.StateRetrying {
-		badRequest("state: " + state + " events are still pending, so they have no records to export").write(w)
-		return
+	s, prob := a.selectorOf(r)
+	if prob == nil && s.Stuck() {
+		prob = badRequest("state: " + s.State + " events are still pending, so they have no records to export")
 	}
-	if prob := a.auditExport(r); prob != nil {
+	if prob == nil {
+		prob = a.auditExport(r)
+	}
+	if prob != nil {
 		prob.write(w)
 		return
-	}
-	var keep func(*dlq.Record) bool
-	if v.Get("channel")+v.Get("emitter")+v.Get("state") != "" {
-		want := func(filter, value string) bool { return filter == "" || filter == value }
-		keep = func(rec *dlq.Record) bool {
-			return want(v.Get("channel"), rec.Channel) && want(v.Get("emitter"), rec.Emitter) && want(v.Get("state"), string(rec.State))
-		}
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush()   // the first matching record may come after gigabytes of others
 	out := bufio.NewWriterSize(w, exportBuffer) // each write releases the core
-	n, err := a.deps.Volume.Export(r.Context(), out, keep)
+	n, err := a.deps.Volume.Export(r.Context(), out, a.recordsOf(s))
 	if err == nil {
 		err = out.Flush()
 	}
 	if err != nil {
 		a.deps.Logger.Warn("export of dead letters ended early", "records", n, "error", err)
 		panic(http.ErrAbortHandler) // the client must see that the export is incomplete
+	}
+}
+
+// recordsOf returns the test for the records that s selects, or nil for all. Criteria besides the names and the state
+// go by the replicated state, as in a list, so they leave out the records that wait to be removed.
+func (a deadLetterAPI) recordsOf(s deadletter.Selector) func(*dlq.Record) bool {
+	if s == deadletter.Every("", "") {
+		return nil
+	}
+	want := func(filter, value string) bool { return filter == "" || filter == value }
+	matches, narrow := s.Matches(), s.Job != deadletter.Every("", "").Job
+	return func(rec *dlq.Record) bool {
+		if !want(s.Channel, rec.Channel) || !want(s.Emitter, rec.Emitter) || !want(s.State, string(rec.State)) {
+			return false
+		}
+		if !narrow {
+			return true
+		}
+		d, open := a.deps.Machine.DeadLetterOf(rec.EmitterRef, rec.Seq)
+		return open && matches(&d, rec.Event.Type)
 	}
 }
 

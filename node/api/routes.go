@@ -66,7 +66,7 @@ func (a *API) table() []route {
 	channels := channelAPI{a.backend, newPluginChecker(a.deps.Plugins, a.deps.Scan)}
 	letters, nodes := deadLetterAPI{a.backend}, clusterAPI{a.backend}
 	webhooks := inboundAPI{ingest, new(uploads)}
-	jobs := jobAPI{a.backend}
+	jobs, status := jobAPI{a.backend}, statusAPI{a.backend, channels.plugins}
 	events := media("application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json")
 	lines, anything := media("application/x-ndjson"), media("*/*")
 	metrics := a.paged(handler{serve: a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{}))})
@@ -97,9 +97,19 @@ func (a *API) table() []route {
 		{pattern: "POST /v1/channels/{channel}/check", need: needAdmin, query: q("timeout"),
 			body: maxSpecBytes, change: true, action: "connector.check", handle: typedBody(channels.checkConnectors)},
 		{pattern: "GET /v1/events/{id...}", need: needViewer, query: q("source", "stale"), handle: a.paged(listed(channels.explain))},
-		{pattern: "GET /v1/dlq", need: needViewer, query: q("channel", "emitter", "state", "after", "events", "stale"),
+		{pattern: "GET /v1/dlq", need: needViewer, query: selectorParameters("order", "limit", "after", "events", "stale"),
 			handle: a.paged(listed(letters.listDeadLetters))},
+		{pattern: "GET /v1/dlq/groups", need: needViewer, query: selectorParameters("stale"), handle: a.paged(listed(letters.groups))},
 		{pattern: "GET /v1/dlq/{id}", need: needViewer, query: q("stale"), handle: a.paged(typed(letters.getDeadLetter))},
+		{pattern: "GET /v1/status", need: needViewer, query: q("top"), handle: a.paged(typed(status.status))},
+		{pattern: "GET /v1/history", need: needViewer, query: q("channel", "emitter", "last"), handle: a.paged(typed(status.history))},
+		{pattern: "GET /v1/emitters", need: needViewer, query: q("channel"), handle: a.paged(listed(status.emitters))},
+		{pattern: "GET /v1/emitters/{channel}/{emitter}", need: needViewer, query: q(), handle: a.paged(typed(status.emitter))},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/retry", need: needOperator, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "emitter.retry", handle: typedBody(status.retry)},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/test", need: needOperator, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "emitter.test", handle: typedBody(status.test)},
+
 		{pattern: "GET /v1/cluster", need: needViewer, query: q(), handle: typed(nodes.clusterStatus)},
 		{pattern: "POST /v1/cluster/members", need: needAdmin, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.join", handle: typedBody(nodes.addMember)},
@@ -127,7 +137,9 @@ func (a *API) table() []route {
 			body: maxSmallBody, change: true, action: "dlq.replay", handle: typedBody(letters.replay)},
 		{pattern: "POST /v1/dlq/discard", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.discard", handle: typedBody(letters.discard)},
-		{pattern: "GET /v1/dlq/export", need: needExporter, query: q("channel", "emitter", "state"), stream: true,
+		{pattern: "POST /v1/dlq/discard/selected", need: needOperator, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "dlq.discard", handle: typedBody(letters.discardSelected)},
+		{pattern: "GET /v1/dlq/export", need: needExporter, query: selectorParameters(), stream: true,
 			action: "dlq.export", handle: handler{serve: letters.export, answer: lines}},
 		channels.pauseRoute(fsm.KindEmitter, "pause", true),
 		channels.pauseRoute(fsm.KindEmitter, "resume", false),

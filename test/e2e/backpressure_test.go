@@ -147,7 +147,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	owner.awaitGauge("penstock_emit_parked", 2)
 	c = g.nodes[(slices.Index(g.nodes, owner)+1)%3].client()
 
-	parked, err := c.DeadLetters(ctx, client.DeadLetterFilter{State: "parked"})
+	parked, err := c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{State: "parked"}})
 	require.NoError(t, err)
 	require.Len(t, parked, 2)
 	require.Equal(t, &apitype.Blocker{

@@ -312,7 +312,7 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	sendByID(t, b.c, "orders", poison)
 	list := func() (dead []apitype.DeadLetter) {
 		eventually(t, 20*time.Second, "listed", func() error {
-			letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{State: "dead"})
+			letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{State: "dead"}})
 			dead = letters
 			return err
 		})
@@ -360,7 +360,7 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 		}
 		return nil
 	})
-	letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{State: "poison"})
+	letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{State: "poison"}})
 	require.NoError(t, err)
 	require.Len(t, letters, 1)
 	require.Equal(t, "forbidden", b.replay(apitype.ActRequest{IDs: []string{letters[0].ID}}).Results[0].Status, "poison needs force")

@@ -70,7 +70,7 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.Equal(t, "permanent", d.LastClass)
 	require.Equal(t, 410, d.LastStatus)
 	require.NotEmpty(t, d.DeadLetterID)
-	letters, err := c.DeadLetters(ctx, client.DeadLetterFilter{Channel: "why"})
+	letters, err := c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{Channel: "why"}})
 	require.NoError(t, err)
 	require.Contains(t, ids(letters), d.DeadLetterID)
 

@@ -81,7 +81,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 		sendByID(t, c, "orders", batch("k", first, 1000))
 	}
 	eventually(t, 5*time.Minute, "the first attempts, and the feature level for jobs", func() error {
-		_, err := c.PreviewJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDelivered, Channel: "orders", Emitter: "w", Since: "0s"})
+		_, err := c.PreviewJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDelivered, Selector: apitype.Selector{Channel: "orders", Emitter: "w", Since: "0s"}})
 		if err != nil {
 			return err
 		}
@@ -130,7 +130,7 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	c, dest := g.client(), finishedEvents(g, n, status)
 	dest.locked(func() { dest.stallAt = n / 3 })
 	began := time.Now()
-	job, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: kind, Channel: "orders", Emitter: "w", FromIndex: 1})
+	job, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: kind, FromIndex: 1, Selector: apitype.Selector{Channel: "orders", Emitter: "w"}})
 	require.NoError(t, err)
 	follow := func(arrived, delivered int) {
 		eventually(t, 3*time.Minute, "the job's progress", func() error {

@@ -111,7 +111,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	}
 	sendByID(t, c, "letters", batch("letter", 0, 10))
 	dead := func() (ids []string) {
-		list, err := c.DeadLetters(ctx, client.DeadLetterFilter{Channel: "letters"})
+		list, err := c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{Channel: "letters"}})
 		require.NoError(t, err)
 		for _, l := range list {
 			ids = append(ids, l.ID)

@@ -27,7 +27,7 @@ func cloudEvents(members ...string) []byte {
 func lettersOf(t *testing.T, c *client.Client, emitter string, n uint64) []apitype.DeadLetter {
 	t.Helper()
 	waitRow(t, c, emitter, func(r apitype.LedgerRow) bool { return r.Dead+r.Poison == n && r.Pending == 0 })
-	letters, err := c.DeadLetters(t.Context(), client.DeadLetterFilter{Emitter: emitter})
+	letters, err := c.DeadLetters(t.Context(), client.DeadLetterFilter{Selector: apitype.Selector{Emitter: emitter}})
 	require.NoError(t, err)
 	return letters
 }
@@ -109,7 +109,7 @@ func TestQ27AFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	request := apitype.ActRequest{IDs: ids(letters), Force: true}
 	require.Equal(t, map[string]int{"forbidden": 3}, replayed(t, c, request).Counts)
 	apply("double(data.price) * 2 > 100")
-	_, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDeadLetters, Channel: "orders", Emitter: "big", Force: true})
+	_, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: true, Selector: apitype.Selector{Channel: "orders", Emitter: "big"}})
 	require.NoError(t, err)
 	waitRow(t, c, "big", func(r apitype.LedgerRow) bool { return r.Delivered == 4 && r.Filtered == 2 && r.Poison == 1 })
 	require.True(t, hook.takenIDs(t)["high"])

@@ -62,7 +62,7 @@ func (u *upgrade) useFeatures(channel string) {
 	u.awaitLetters(channel, "parked", 1)
 	_, err = u.c.Discard(ctx, apitype.ActRequest{IDs: []string{dead[0].ID}, Reason: "test"})
 	require.NoError(t, err)
-	job, err := u.c.StartJob(ctx, apitype.JobRequest{Kind: apitype.JobDeadLetters, Channel: channel, Emitter: "failing", To: "copies"})
+	job, err := u.c.StartJob(ctx, apitype.JobRequest{Kind: apitype.JobDeadLetters, To: "copies", Selector: apitype.Selector{Channel: channel, Emitter: "failing"}})
 	require.NoError(t, err)
 	eventually(t, time.Minute, "the job has copied the dead letters", func() error {
 		if job, err := u.c.Job(ctx, job.ID); err != nil || job.Delivered != 4 {
@@ -76,7 +76,7 @@ func (u *upgrade) useFeatures(channel string) {
 func (u *upgrade) awaitLetters(channel, state string, want int) (letters []apitype.DeadLetter) {
 	u.t.Helper()
 	eventually(u.t, time.Minute, fmt.Sprint(want, " letters in the state ", state), func() (err error) {
-		letters, err = u.c.DeadLetters(u.t.Context(), client.DeadLetterFilter{Channel: channel, State: state})
+		letters, err = u.c.DeadLetters(u.t.Context(), client.DeadLetterFilter{Selector: apitype.Selector{Channel: channel, State: state}})
 		if err == nil && len(letters) != want {
 			err = fmt.Errorf("there are %d", len(letters))
 		}

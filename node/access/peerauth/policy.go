@@ -68,9 +68,13 @@ var methods = map[string]policy{
 	"source.status":      {roles: viewer},
 	"offsets.publish":    {roles: admin},
 	"dlq.replay":         {roles: operator},
-	"emitter.inspect":    {roles: viewer},
-	"job.entry":          {nodes: true}, // logread.ClusterLog; a job has no client once it has started
-	"dlq.attempts":       {roles: viewer},
+	"emitter.retry":      {roles: operator},
+	"emitter.test":       {roles: operator},
+	"node.report":        {nodes: true}, // all clients share one answer
+	"node.history":       {roles: viewer},
+	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of answers for the groups of dead letters
+	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started
+	"dlq.attempts":       {roles: viewer, nodes: true},
 }
 
 // statusMethods are open to every node that was not removed, because it uses them while it joins.

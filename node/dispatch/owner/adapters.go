@@ -24,7 +24,7 @@ type DeadLetterVolume interface {
 const maxOutcomeBytes = 1 << 20
 
 // outcomeBytes returns an upper bound for the encoded size of o.
-func outcomeBytes(o *emit.Outcome) int { return 112 + len(o.Reason) + 15*len(o.Positions) }
+func outcomeBytes(o *emit.Outcome) int { return 120 + len(o.Reason) + 15*len(o.Positions) }
 
 // proposer commits an emitter's outcomes in order, in as few commands as possible. A partial failure is
 // harmless, because outcomes are idempotent and the caller retries them all.
@@ -67,6 +67,9 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 		}
 		if o.Kind == delivery.Failed && p.deps.Machine.Feature() >= fsm.LevelWaits {
 			cmd.Outcomes[i].Wait = command.Wait{RetryAfter: int64(o.RetryAfter), Head: o.Head, Parked: o.Parked}
+		}
+		if o.Fingerprint != 0 && p.deps.Machine.Feature() >= fsm.LevelGroups {
+			cmd.Outcomes[i].Fingerprint = o.Fingerprint
 		}
 		if len(o.Positions) > 0 {
 			if n, err := hex.Decode(cmd.Outcomes[i].Batch[:], []byte(o.BatchID)); err != nil || n != 16 {

@@ -80,6 +80,7 @@ type Runners struct {
 	// atRest is closed once all runners have exited.
 	atRest chan struct{}
 
+	controls   controls
 	notDrained atomic.Bool
 	// run and newSink are runOnce and emit.NewSink, except in tests.
 	run     func(ctx context.Context, info fsm.EmitterInfo) error
@@ -261,6 +262,7 @@ func (r *Runners) signalEnd() {
 // will cancel ctx once it has applied the new assignment.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
+	defer r.controls.set(info.EmitterRef, control{})
 	for {
 		err := r.run(ctx, info)
 		if ctx.Err() != nil {
@@ -274,6 +276,7 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 			<-ctx.Done()
 			return false
 		}
+		r.controls.set(info.EmitterRef, control{failed: err})
 		if !loop.Sleep(ctx, restartPause) || !r.catchUp(ctx, logger) {
 			return false
 		}
@@ -324,6 +327,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}
+	r.controls.set(info.EmitterRef, control{run: deps.Control})
 	defer r.startReplays(ctx, info, cfg, deps)()
 	return emit.Run(ctx, cfg, deps)
 }

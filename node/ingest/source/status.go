@@ -47,7 +47,7 @@ func (h Health) message(consumer bool) string {
 // Only a consumer gets the words of the plugins.
 func (s *Service) Status(ctx context.Context, channel string, consumer bool) []apitype.Source {
 	all := []apitype.Source{}
-	byOwner := map[string]map[uint64]Health{"": {}, s.deps.NodeID: s.healthHere(channel)}
+	byOwner := map[string]map[uint64]Health{"": {}, s.deps.NodeID: s.HealthHere(channel)}
 	for _, info := range s.deps.Machine.Sources() {
 		if info.Channel != channel {
 			continue
@@ -55,12 +55,13 @@ func (s *Service) Status(ctx context.Context, channel string, consumer bool) []a
 		if _, asked := byOwner[info.Owner]; !asked {
 			byOwner[info.Owner] = s.ask(ctx, info.Owner, channel)
 		}
-		all = append(all, statusOf(info, byOwner[info.Owner], consumer))
+		all = append(all, StatusOf(info, byOwner[info.Owner], consumer))
 	}
 	return all
 }
 
-func statusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) apitype.Source {
+// StatusOf describes a source by the result of HealthHere on its owner, which is nil if the owner does not answer.
+func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) apitype.Source {
 	health := reported[info.Index]
 	st := apitype.Source{
 		Name: info.Name, State: health.State, Error: health.message(consumer), Failures: health.Failures, Gauges: health.Gauges,
@@ -102,15 +103,16 @@ func (s *Service) ask(ctx context.Context, node, channel string) (reported map[u
 }
 
 func (s *Service) handleStatus(_ context.Context, _ string, channel []byte) ([]byte, error) {
-	return json.Marshal(s.healthHere(string(channel)))
+	return json.Marshal(s.HealthHere(string(channel)))
 }
 
-func (s *Service) healthHere(channel string) map[uint64]Health {
+// HealthHere describes the sources that this node runs, by creation index. The channel "" means all.
+func (s *Service) HealthHere(channel string) map[uint64]Health {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[uint64]Health{}
 	for index, r := range s.mu.runners {
-		if r.info.Channel == channel {
+		if r.info.Channel == channel || channel == "" {
 			all[index] = r.health()
 		}
 	}

@@ -2,11 +2,13 @@ package retention
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
@@ -33,6 +35,15 @@ func (u Usage) SecondsLeft() (float64, bool) {
 		return 0, false
 	}
 	return float64(u.Limit-min(u.Bytes, u.Limit)) / u.PerSecond, true
+}
+
+// Answer describes the limit to a client.
+func (u Usage) Answer() apitype.Usage {
+	out := apitype.Usage{Bytes: u.Bytes, LimitBytes: u.Limit}
+	if seconds, ok := u.SecondsLeft(); ok {
+		out.CoversSeconds = new(math.Floor(seconds))
+	}
+	return out
 }
 
 // Forecast estimates how long an outage this node's limits cover. It is safe for concurrent use.

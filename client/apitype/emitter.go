@@ -1,0 +1,76 @@
+package apitype
+
+import "time"
+
+// The states of an Emitter. docs/operate/failing.md explains them.
+const (
+	EmitterOK      = "ok"
+	EmitterFailing = "failing" // some events fail
+	EmitterSlowed  = "slowed"  // the destination limits the rate
+	EmitterParked  = "parked"  // order keys wait for an operator
+	EmitterDown    = "down"    // every request fails
+	EmitterHeld    = "held"    // Penstock itself cannot go on
+	EmitterPaused  = "paused"
+	EmitterUnknown = "unknown" // its owner does not answer
+)
+
+// Emitter is the status of one emitter. What only the owner knows begins anew when the emitter moves or restarts.
+type Emitter struct {
+	Channel string `json:"channel"`
+	Name    string `json:"name"`
+	Kind    string `json:"kind"`
+	// Destination is a webhook's scheme and host, a directory, or the name of a plugin.
+	Destination string    `json:"destination,omitempty"`
+	State       string    `json:"state"`
+	Detail      string    `json:"detail,omitempty"` // what it waits for, unless it is ok
+	Since       time.Time `json:"since,omitzero"`   // of the state, if that is known
+	Ledger      LedgerRow `json:"ledger"`
+	Recent      Rates     `json:"recent"`
+
+	// OldestPending is when that event was accepted. While the emitter does not run, it can be a minute too early.
+	OldestPending time.Time `json:"oldest_pending,omitzero"`
+	// Backlog is set only in the answer for one emitter.
+	Backlog *Usage `json:"backlog,omitempty"`
+	// ParkedKeys counts the batches that Ledger.Parked is in.
+	ParkedKeys uint64 `json:"parked_keys"`
+
+	// Only the owner knows these.
+	LastSuccess time.Time `json:"last_success,omitzero"`
+	LastFailure *Failure  `json:"last_failure,omitempty"`
+	NextAttempt time.Time `json:"next_attempt,omitzero"` // the next probe, or else the next retry
+	InFlight    int       `json:"in_flight"`             // running attempts
+	Retrying    int       `json:"retrying"`              // batches that wait for their next attempt
+	Pace        float64   `json:"pace,omitempty"`        // requests per second, while rate limits slow it
+}
+
+// EmitterList has emitters by channel, and then in the order of the spec.
+type EmitterList struct {
+	Emitters []Emitter `json:"emitters"`
+	Silent   []string  `json:"silent,omitempty"` // the nodes that did not answer
+}
+
+// EmitterDetail is one emitter with its findings.
+type EmitterDetail struct {
+	Emitter
+	Findings []Finding `json:"findings"`
+}
+
+// Retried is the answer to a retry of an emitter. The attempts start at once, but the answer does not wait for them.
+type Retried struct {
+	Keys int `json:"keys"` // the order keys, parked or not, whose first event is tried again
+	// Probe means that the destination counted as down, and is now probed.
+	Probe bool `json:"probe"`
+}
+
+// EmitterTest is the result of one marked request to a webhook. For other kinds it is that of a check which writes
+// nothing.
+type EmitterTest struct {
+	OK     bool   `json:"ok"`
+	Node   string `json:"node"`             // that made the test
+	Status int    `json:"status,omitempty"` // of the webhook's answer
+	Detail string `json:"detail"`
+	// Response is the start of a webhook's answer to a failed request. Only consumers see it.
+	Response string   `json:"response,omitempty"`
+	EventID  string   `json:"event_id,omitempty"` // of the request to a webhook
+	Took     Duration `json:"took"`
+}

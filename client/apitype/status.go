@@ -1,0 +1,129 @@
+package apitype
+
+import "time"
+
+// Status says how the whole cluster fares, and what is wrong with it.
+type Status struct {
+	Cluster string    `json:"cluster"` // the name
+	NodeID  string    `json:"node_id"` // of the node that answers
+	At      time.Time `json:"at"`      // the cluster's time
+	// Headline is the answer in one sentence, and Summary adds the state of the nodes and the ledgers.
+	Headline string `json:"headline"`
+	Summary  string `json:"summary"`
+	// Findings has the most urgent first, and at most 100. MoreFindings counts the others.
+	Findings     []Finding `json:"findings"`
+	MoreFindings int       `json:"more_findings,omitempty"`
+	Nodes        []Node    `json:"nodes"`
+	Totals       Totals    `json:"totals"`
+	// These have only the first ?top= items: those with trouble, and then the busiest. Totals has their full numbers.
+	Channels []ChannelRate   `json:"channels"`
+	Emitters []Emitter       `json:"emitters"`
+	Sources  []ChannelSource `json:"sources"`
+}
+
+// The severities of findings.
+const (
+	Critical = "critical" // events are refused, lost or not delivered, or one more fault stops the cluster
+	Warning  = "warning"
+)
+
+// Finding is one thing that needs an operator. Its texts are sentences for people, and may change between releases.
+// Only for a consumer of the channel do they quote another system.
+type Finding struct {
+	Kind     string `json:"kind"` // stable; docs/operate/failing.md lists the kinds
+	Severity string `json:"severity"`
+	Title    string `json:"title"` // without a full stop
+	// Cause is empty if the title says it all.
+	Cause       string    `json:"cause,omitempty"`
+	Consequence string    `json:"consequence"`
+	Remedy      string    `json:"remedy"`
+	Command     string    `json:"command,omitempty"` // the next thing to type
+	Since       time.Time `json:"since,omitzero"`
+	// Alerts names the alerts for the same condition. docs/operate/alerts.md has a section for each.
+	Alerts []string `json:"alerts"`
+	// The subject, as far as the finding has one.
+	Channel string `json:"channel,omitempty"`
+	Emitter string `json:"emitter,omitempty"`
+	Source  string `json:"source,omitempty"`
+	Node    string `json:"node,omitempty"`
+}
+
+// Node is one member, as the answering node sees it.
+type Node struct {
+	ID     string `json:"id"`
+	Voter  bool   `json:"voter"`
+	Leader bool   `json:"leader"`
+	State  string `json:"state"`            // ready | not ready | silent
+	Reason string `json:"reason,omitempty"` // unless it is ready
+	Owns   int    `json:"owns"`             // emitters
+}
+
+// The states of a Node. The answer lacks all that only a silent node knows.
+const (
+	NodeReady    = "ready"
+	NodeNotReady = "not ready"
+	NodeSilent   = "silent"
+)
+
+// Totals are sums over all channels and emitters.
+type Totals struct {
+	Channels int `json:"channels"`
+	Emitters int `json:"emitters"`
+	Sources  int `json:"sources"`
+	// Accepted counts events. The other counts are of deliveries, as in the ledger.
+	Accepted uint64 `json:"accepted"`
+	Pending  uint64 `json:"pending"`
+	Parked   uint64 `json:"parked"`
+	Dead     uint64 `json:"dead"`
+	Poison   uint64 `json:"poison"`
+	Balanced bool   `json:"balanced"`
+	Recent   Rates  `json:"recent"`
+}
+
+// Rates describe a span of time. Where a field is named Recent, that is the last 15 seconds.
+type Rates struct {
+	// These are per second. Failed counts the deliveries that became dead letters or poison, or were lost.
+	Accepted  float64 `json:"accepted"`
+	Delivered float64 `json:"delivered"`
+	Failed    float64 `json:"failed"`
+	// These are the highest values that were seen.
+	Pending       float64 `json:"pending"`
+	OldestSeconds float64 `json:"oldest_seconds"` // the age of the oldest pending event
+	// These are of the time from accepting an event to delivering it, and are absent without a delivery. P99Seconds is
+	// an upper limit: 99 in 100 events took no longer.
+	MeanSeconds float64 `json:"mean_seconds,omitempty"`
+	P99Seconds  float64 `json:"p99_seconds,omitempty"`
+}
+
+// ChannelRate says how busy a channel is.
+type ChannelRate struct {
+	Name     string `json:"name"`
+	Accepted uint64 `json:"accepted"`
+	Emitters int    `json:"emitters"`
+	Sources  int    `json:"sources"`
+	Inbound  bool   `json:"inbound"` // it takes signed webhooks
+	Recent   Rates  `json:"recent"`
+}
+
+// ChannelSource is a Source in a list of several channels.
+type ChannelSource struct {
+	Channel string `json:"channel"`
+	Source
+}
+
+// History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no
+// node that answered has watched it.
+type History struct {
+	From   time.Time `json:"from"`
+	To     time.Time `json:"to"`
+	Step   Duration  `json:"step"`
+	Points []Point   `json:"points"`
+	// Silent names the nodes that did not answer. The times of their emitters are missing.
+	Silent []string `json:"silent,omitempty"`
+}
+
+// Point describes the step that begins at At.
+type Point struct {
+	At time.Time `json:"at"`
+	Rates
+}

@@ -1,0 +1,126 @@
+package emit
+
+import (
+	"context"
+	"time"
+
+	"penstock/internal/delivery"
+)
+
+// Status is the owner's knowledge of how an emitter fares. Its times are those of Config.Now, and zero if there is none.
+type Status struct {
+	LastSuccess time.Time         `json:"last_success,omitzero"`
+	LastFailure *delivery.Attempt `json:"last_failure,omitempty"`
+	// FailingSince is the first of the failures in a row. Down means that so many have failed that only probes are sent.
+	FailingSince time.Time `json:"failing_since,omitzero"`
+	Down         bool      `json:"down,omitempty"`
+	// NextAttempt is the time of the next probe, or else of the next retry.
+	NextAttempt time.Time `json:"next_attempt,omitzero"`
+	// Oldest is when the oldest unresolved event that Run has read was accepted.
+	Oldest time.Time `json:"oldest,omitzero"`
+
+	InFlight int     `json:"in_flight,omitempty"`
+	Retrying int     `json:"retrying,omitempty"` // batches that wait for the time or the slot of their next attempt
+	Limited  int     `json:"limited,omitempty"`  // batches whose last attempt was rate-limited
+	Pace     float64 `json:"pace,omitempty"`     // as in Waiting
+	// Held is the reason why the emitter starts nothing, whatever the destination does.
+	Held      string `json:"held,omitempty"`
+	OutOfRoom bool   `json:"out_of_room,omitempty"` // as in Waiting
+
+	Latencies Latencies `json:"-"`
+}
+
+// Status describes the Run.
+func (c *Control) Status(ctx context.Context) (Status, error) {
+	answer := make(chan Status, 1)
+	if err := c.call(ctx, func(r *runner) { answer <- r.status(time.Now()) }); err != nil {
+		return Status{}, err
+	}
+	return <-answer, nil
+}
+
+func (r *runner) status(now time.Time) Status {
+	t, clusterNow := r.deps.Target.Status(), r.cfg.Now()
+	inCluster := func(local time.Time) time.Time {
+		if local.IsZero() {
+			return local
+		}
+		return clusterNow.Add(local.Sub(now))
+	}
+	s := Status{
+		LastSuccess: inCluster(t.LastOK), FailingSince: inCluster(t.FailingSince), Down: t.Open && now.Sub(t.OpenSince) >= downAfter,
+		InFlight: r.sched.inFlight, Retrying: len(r.sched.waiting) + r.sched.again.len(), Limited: r.limited, Pace: t.Pace,
+		OutOfRoom: r.loan.refused, Latencies: r.meter.latencies(),
+	}
+	if f := t.LastFailure; !f.At.IsZero() {
+		f.At, f.Reason = inCluster(f.At), oneLine(f.Reason)
+		s.LastFailure = &f
+	}
+	if next := r.nextAttempt(t.ProbeAt); next.After(now) {
+		s.NextAttempt = inCluster(next)
+	}
+	if r.admitted.len() > 0 {
+		s.Oldest = time.Unix(0, r.admitted.front().accepted)
+	}
+	switch {
+	case r.leaseLost:
+		s.Held = "its node has no contact with a leader"
+	case r.letters.held:
+		s.Held = "it cannot write dead letters: " + r.letters.cause
+	}
+	return s
+}
+
+// nextAttempt returns the local time at which a failed batch is tried again. A probe needs a batch that is due.
+func (r *runner) nextAttempt(probeAt time.Time) time.Time {
+	if r.sched.again.len()+r.sched.first.len() == 0 && len(r.sched.waiting) > 0 && r.sched.waiting[0].due.After(probeAt) {
+		return r.sched.waiting[0].due
+	}
+	return probeAt
+}
+
+// hurryFor is how long after RetryAll a success ends the waits of the other retries.
+const hurryFor = time.Minute
+
+// RetryAll ends waits, because an operator says that the destination is mended. It returns the number of stuck batches
+// that are now due, and whether the breaker was open.
+//
+// The breaker's probe, every stuck batch and one other retry are due at once. The remaining retries follow after a
+// success, so that a mistaken operator does not use up their budgets. A batch that was rate-limited keeps its time.
+func (c *Control) RetryAll(ctx context.Context) (stuck int, probe bool, err error) {
+	done := make(chan struct{})
+	err = c.call(ctx, func(r *runner) {
+		defer close(done)
+		now, others := time.Now(), 0
+		probe, r.hurryUntil = r.deps.Target.ProbeNow(now), now.Add(hurryFor)
+		r.hurry(now, func(bs *batchState) bool {
+			if r.stuck[bs] {
+				stuck++
+				return true
+			}
+			others++
+			return others == 1
+		})
+	})
+	if err != nil {
+		return 0, false, err
+	}
+	<-done
+	return stuck, probe, nil
+}
+
+// hurryRest follows a success.
+func (r *runner) hurryRest(now time.Time) {
+	if now.Before(r.hurryUntil) {
+		r.hurryUntil = time.Time{}
+		r.hurry(now, func(*batchState) bool { return true })
+	}
+}
+
+// hurry makes the chosen retries due.
+func (r *runner) hurry(now time.Time, chosen func(*batchState) bool) {
+	for _, bs := range r.sched.remove(func(bs *batchState) bool { return bs.attempts > 0 && !bs.limited && chosen(bs) }) {
+		bs.due = time.Time{}
+		r.sched.add(bs, now)
+	}
+}

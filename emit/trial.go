@@ -1,0 +1,74 @@
+package emit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"penstock/emit/target"
+	"penstock/event"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/internal/vfs"
+)
+
+// TestEventType marks the event of a test, so that a receiver can ignore it.
+const TestEventType = "penstock.test"
+
+// Try tests the destination of a webhook, file or stdout emitter. A webhook gets one request, with an event of this id.
+// Nothing is written to the others. The result always has a reason. The emitter's throttle does not learn of it.
+func Try(ctx context.Context, e spec.Emitter, deps SinkDeps, id string) Result {
+	switch e.Kind {
+	case spec.KindWebhook:
+		return tryWebhook(ctx, e, deps, id)
+	case spec.KindFile:
+		return tryDirectory(e, deps)
+	}
+	return Result{OK: true, Reason: "it writes to the node's standard output"}
+}
+
+// unleased lets a test pass, because it delivers no event of the log.
+type unleased struct{}
+
+func (unleased) Valid() bool { return true }
+
+func tryWebhook(ctx context.Context, e spec.Emitter, deps SinkDeps, id string) Result {
+	s, err := NewSink(e, deps)
+	if err != nil {
+		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}
+	}
+	defer s.Close() // it only drops idle connections
+	test := event.Event{
+		ID: id, Source: "/penstock/test", Type: TestEventType, Time: time.Now().UTC().Format(time.RFC3339Nano),
+		DataContentType: "application/json", DataKind: event.DataJSON, Data: []byte(`{"test":true}`),
+	}
+	permit, _ := target.New(s, unleased{}, target.Config{Emitter: e}).Admit(time.Now(), target.Request{Kind: target.Manual})
+	sent := permit.Send(ctx, &Batch{ID: id, Deliveries: []Delivery{{Event: test}}})
+	permit.End(time.Now(), sent)
+	switch {
+	case sent.OK:
+		sent.Reason = fmt.Sprint("the destination answered ", sent.Status)
+	case ctx.Err() != nil:
+		sent.Reason = "no answer in time"
+	}
+	return sent.Result
+}
+
+func tryDirectory(e spec.Emitter, deps SinkDeps) Result {
+	dir, err := deps.directoryOf(e)
+	if err != nil {
+		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}
+	}
+	switch info, err := cmp.Or[vfs.FS](deps.FS, vfs.OS).Stat(dir); {
+	case errors.Is(err, fs.ErrNotExist):
+		return Result{OK: true, Reason: dir + " does not exist yet; the emitter creates it"}
+	case err != nil:
+		return Result{Class: delivery.ClassTransient, Reason: err.Error()}
+	case !info.IsDir():
+		return Result{Class: delivery.ClassPermanent, Reason: dir + " is not a directory"}
+	}
+	return Result{OK: true, Reason: dir + " is a directory; only a delivery shows whether it can be written"}
+}

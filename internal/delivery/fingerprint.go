@@ -1,0 +1,62 @@
+package delivery
+
+import (
+	"fmt"
+	"hash/fnv"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+// Fingerprint is the same for failures with the same cause. It lets every node group dead letters by the destination's
+// answer, although only their owner has that answer. Zero is no fingerprint.
+//
+// Its highest bit is set if it comes from FingerprintOf, and clear if it comes from StatusFingerprint.
+type Fingerprint uint32
+
+// significant is the length of the masked text that counts. Answers are cut at a fixed length before they are masked,
+// so the ends of two answers with the same cause differ.
+const significant = 200
+
+// FingerprintOf hashes class, status, reason and answer of an attempt. It ignores every word with a digit or an @, so
+// ids, amounts, times and addresses make no difference. The result is stored, so a change only splits old groups from
+// new ones.
+func FingerprintOf(a Attempt) Fingerprint {
+	h := fnv.New32a()
+	fmt.Fprintf(h, "%d %d %s\n%s", a.Class, a.Status, masked(a.Reason), masked(a.Body.For(true)))
+	return Fingerprint(h.Sum32() | 1<<31)
+}
+
+// StatusFingerprint stands in for failures that have no stored fingerprint. It decides what a job selects, so it must
+// never change.
+func StatusFingerprint(class Class, status uint16) Fingerprint {
+	return 1<<24 | Fingerprint(class)<<16 | Fingerprint(status)
+}
+
+func masked(text string) string {
+	var out strings.Builder
+	outside := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.@", r)
+	}
+	for word := range strings.FieldsFuncSeq(text, outside) {
+		if out.Len() >= significant {
+			break
+		}
+		if !strings.ContainsAny(word, "0123456789@") {
+			out.WriteString(word + " ")
+		}
+	}
+	return out.String()
+}
+
+// String returns eight hex digits.
+func (f Fingerprint) String() string { return fmt.Sprintf("%08x", uint32(f)) }
+
+// ParseFingerprint is the inverse of String. It refuses zero.
+func ParseFingerprint(text string) (Fingerprint, error) {
+	n, err := strconv.ParseUint(text, 16, 32)
+	if err != nil || len(text) != 8 || n == 0 {
+		return 0, fmt.Errorf("fingerprint %.64q: want the eight hex digits of a group", text)
+	}
+	return Fingerprint(n), nil
+}

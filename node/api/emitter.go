@@ -1,0 +1,117 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/spec"
+	"penstock/node/audit"
+)
+
+// emitterOfAct returns the emitter that an operator's act is for. It audits a refusal.
+func (a statusAPI) emitterOfAct(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], action string) (e fsm.EmitterInfo, act audit.Act, prob *problem) {
+	req, prob := in.decode()
+	act = actOf(r, action, req.Reason, pathTargets(r)...)
+	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob == nil {
+		if prob := a.readIndex(ctx); prob != nil {
+			return e, act, prob
+		}
+		e, prob = a.localEmitter(r.PathValue("channel"), r.PathValue("emitter"))
+	}
+	if prob != nil {
+		return e, act, a.reject(ctx, act, prob)
+	}
+	return e, act, nil
+}
+
+func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (out apitype.Retried, _ *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+	e, act, prob := a.emitterOfAct(ctx, r, in, "emitter.retry")
+	switch {
+	case prob != nil:
+		return out, prob
+	case e.Paused:
+		return out, a.reject(ctx, act, newProblem(http.StatusConflict, apitype.KindConflict, "not retried", "the emitter is paused; resume it").notCommitted())
+	case e.Owner == "":
+		return out, ownerProblem("the emitter has no owner now").notCommitted()
+	}
+	prob = a.audited(ctx, act, "", func() *problem {
+		var err error
+		if out, err = a.deps.Diagnosis.Retry(ctx, e); err != nil {
+			return ownerProblem(err.Error())
+		}
+		return nil
+	})
+	return out, prob
+}
+
+// ownerProblem lets the client try again, because a retry or a test that happens twice does no harm.
+func ownerProblem(detail string) *problem {
+	return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "no answer from the emitter's owner", detail)
+}
+
+func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out apitype.EmitterTest, _ *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+	e, act, prob := a.emitterOfAct(ctx, r, in, "emitter.test")
+	if prob != nil {
+		return out, prob
+	}
+	cores.Leave(ctx)
+	err := a.deps.Audit.Do(ctx, act, func([16]byte) (result, detail string) {
+		if out, prob = a.try(ctx, e, a.mayConsume(r, e.Channel)); prob != nil {
+			return fsm.AuditUnknown, prob.Detail
+		}
+		if detail = strings.TrimSpace(out.Detail + " " + out.EventID); !out.OK {
+			return fsm.AuditFailure, detail
+		}
+		return fsm.AuditSuccess, detail
+	})
+	if err != nil {
+		return out, a.actProblem(err)
+	}
+	return out, prob
+}
+
+func (a statusAPI) try(ctx context.Context, e fsm.EmitterInfo, consumer bool) (apitype.EmitterTest, *problem) {
+	if e.Spec.Plugin != nil {
+		return a.checkPlugin(ctx, e, consumer), nil
+	}
+	out, err := a.deps.Diagnosis.Test(ctx, e, consumer)
+	if err != nil {
+		return out, ownerProblem(err.Error())
+	}
+	return out, nil
+}
+
+// checkPlugin runs the connector's own check on this node. The channel's sources run too, because a sink compares
+// itself with what they send.
+func (a statusAPI) checkPlugin(ctx context.Context, e fsm.EmitterInfo, consumer bool) apitype.EmitterTest {
+	ch, _ := a.deps.Machine.ChannelByIndex(e.ChannelIndex)
+	ch.Spec.Emitters = []spec.Emitter{e.Spec}
+	began := time.Now()
+	steps := slices.DeleteFunc(a.plugins.check(ctx, &ch.Spec), func(s apitype.CheckStep) bool { return s.Path != "emitters["+e.Emitter+"]" })
+	var failed []string
+	for _, s := range steps {
+		if !s.OK {
+			failed = append(failed, s.Subject+": "+s.Detail)
+		}
+	}
+	out := apitype.EmitterTest{
+		OK: len(failed) == 0, Node: a.deps.NodeID, Took: apitype.Duration(time.Since(began).Round(time.Millisecond)),
+		Detail: fmt.Sprintf("%d of %d steps of the connector's check passed", len(steps)-len(failed), len(steps)),
+	}
+	if consumer {
+		out.Response = strings.Join(failed, "\n")
+	}
+	return out
+}

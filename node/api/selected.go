@@ -1,0 +1,132 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/words"
+	"penstock/node/dispatch/deadletter"
+)
+
+// selectorParameters returns the fields of an apitype.Selector, and more.
+func selectorParameters(more ...string) []string {
+	return append(q("channel", "emitter", "state", "type", "error", "fingerprint", "since", "until"), more...)
+}
+
+func (a deadLetterAPI) selectorOf(r *http.Request) (deadletter.Selector, *problem) {
+	v := r.URL.Query()
+	return a.parseSelector(apitype.Selector{
+		Channel: v.Get("channel"), Emitter: v.Get("emitter"), State: v.Get("state"), Type: v.Get("type"), Error: v.Get("error"),
+		Fingerprint: v.Get("fingerprint"), Since: v.Get("since"), Until: v.Get("until"),
+	})
+}
+
+func (a *backend) parseSelector(in apitype.Selector) (deadletter.Selector, *problem) {
+	s, err := deadletter.ParseSelector(in, a.deps.Cluster.Now())
+	if err != nil {
+		return s, badRequest(err.Error()).notCommitted()
+	}
+	return s, nil
+}
+
+// selectProblem converts an error of the catalog.
+func selectProblem(err error) *problem {
+	if errors.Is(err, context.DeadlineExceeded) && !isBusy(err) {
+		return newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished",
+			"this node is still reading the types of the dead letters; ask again, and it goes on from here").notCommitted()
+	}
+	return readProblem(err).notCommitted()
+}
+
+func (a deadLetterAPI) groups(r *http.Request) (none list[apitype.Groups], _ *problem) {
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+	s, prob := a.selectorOf(r)
+	if prob == nil {
+		prob = cmp.Or(a.fresh(ctx, r), waitForCore(ctx))
+	}
+	if prob != nil {
+		return none, prob
+	}
+	groups, err := a.deps.Catalog.Groups(ctx, s, a.deps.Cluster.Now())
+	if err != nil {
+		return none, selectProblem(err)
+	}
+	out, consumer := apitype.Groups{Groups: []apitype.Group{}, Complete: groups.Complete, Unread: groups.Unread}, a.consumerOf(r)
+	for _, g := range groups.All {
+		out.Events += g.Events
+	}
+	return listOf(out, groups.All, func(g *deadletter.Group) apitype.Group { return g.For(consumer(g.Newest.Channel)) }), nil
+}
+
+func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardRequest]) (none apitype.Discarded, _ *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+	req, prob := in.decode()
+	s, invalid := a.parseSelector(req.Selector)
+	if prob = cmp.Or(prob, invalid, checkDiscard(req)); prob == nil {
+		if prob := a.readIndex(ctx); prob != nil {
+			return none, prob
+		}
+		_, prob = a.localEmitter(req.Channel, req.Emitter)
+	}
+	act := actOf(r, "dlq.discard", req.Reason, req.Channel+"/"+req.Emitter)
+	switch {
+	case prob != nil && req.DryRun:
+		return none, prob
+	case prob != nil:
+		return none, a.reject(ctx, act, prob)
+	}
+	doomed, err := a.deps.Catalog.Doom(ctx, s)
+	if err != nil {
+		return none, selectProblem(err)
+	}
+	out, warnings := doomed.Counts, a.leftParked(ctx, s, "discard them with the state parked")
+	if req.DryRun {
+		out.Remaining = 0
+	} else if out, err = a.deps.DeadLetters.DiscardDoomed(ctx, act, cmp.Or(s.String(), "all"), doomed); err != nil {
+		return none, a.actProblem(err)
+	}
+	out.Warnings = warnings
+	return out, nil
+}
+
+func checkDiscard(req apitype.DiscardRequest) *problem {
+	switch {
+	case req.Channel == "" || req.Emitter == "":
+		return badRequest("channel and emitter: both are required").notCommitted()
+	case req.Reason == "" && !req.DryRun:
+		return badRequest("reason: required for a discard").notCommitted()
+	}
+	return checkReason(req.Reason, maxReason)
+}
+
+// leftParked warns of the parked events that a selector without a state would match, if they were dead letters.
+func (a *backend) leftParked(ctx context.Context, s deadletter.Selector, remedy string) []string {
+	if s.State != "" {
+		return nil
+	}
+	s.State = fsm.StateParked
+	if n := a.countSelected(ctx, s); n > 0 {
+		return []string{fmt.Sprintf("this leaves out %s, which are still pending; %s", words.Count(n, "parked event"), remedy)}
+	}
+	return nil
+}
+
+// countSelected is for warnings, so after an error it returns the events up to there.
+func (a *backend) countSelected(ctx context.Context, s deadletter.Selector) (n uint64) {
+	ctx, cancel := context.WithTimeout(ctx, obstacleWait)
+	defer cancel()
+	defer cores.Leave(ctx)
+	_ = a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
+		n += deadletter.Events(d)
+		return true
+	})
+	return n
+}

@@ -1,0 +1,38 @@
+package node
+
+import (
+	"context"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/node/diagnose"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/history"
+)
+
+// openDiagnosis opens the parts that tell an operator what is wrong.
+func (n *Node) openDiagnosis() {
+	n.catalog = deadletter.NewCatalog(deadletter.CatalogDeps{
+		Machine: n.machine, Reader: n.reader, Cores: n.cores, Attempts: n.deadLetters.Attempts, Violation: n.violation,
+	})
+	n.sampler = &history.Sampler{
+		Rings: new(history.Rings), Machine: n.machine, Now: n.cluster.Now, Statuses: n.runners.Statuses,
+		Current: func() bool { return n.cluster.Status().Ready && n.cluster.Lease().Valid() },
+		HasRoom: func() bool { return !n.wal.Stats().LowWater },
+		FS:      n.storage.Dir.FS, Path: n.storage.Dir.Join("history.gz"), Logger: n.log,
+	}
+	n.diagnosis = diagnose.New(diagnose.Deps{
+		NodeID: n.cfg.MemberID(), Name: n.cfg.Node.ID, Cluster: n.cluster, Machine: n.machine, Runners: n.runners,
+		Sources: n.sources.HealthHere, Ready: n.ready, Catalog: n.catalog, Rings: n.sampler.Rings, Forecast: n.forecast,
+		Metrics: n.registry, Sinks: n.sinkDeps(),
+	})
+}
+
+// violation implements deadletter.CatalogDeps.Violation.
+func (n *Node) violation(ctx context.Context, ch fsm.ChannelInfo, e event.Event) string {
+	v, err := n.ingest.Cause(ctx, ch, e)
+	if err != nil || v == nil {
+		return ""
+	}
+	return v.Field + ": " + v.Reason
+}

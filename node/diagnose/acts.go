@@ -1,0 +1,68 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/google/uuid"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
+)
+
+const retryMethod method[delivery.EmitterRef, apitype.Retried] = "emitter.retry"
+
+// Retry asks an emitter's owner to end its waits; see emit.Control.RetryAll. Repeating it does no harm.
+func (s *Service) Retry(ctx context.Context, e fsm.EmitterInfo) (apitype.Retried, error) {
+	defer s.reports.expire()
+	return call(ctx, s, e.Owner, retryMethod, s.retryHere, e.EmitterRef)
+}
+
+func (s *Service) retryHere(ctx context.Context, ref delivery.EmitterRef) (out apitype.Retried, err error) {
+	out.Keys, out.Probe, err = s.deps.Runners.RetryAll(ctx, ref)
+	return out, err
+}
+
+const testMethod method[testRequest, tested] = "emitter.test"
+
+type testRequest struct {
+	Ref    delivery.EmitterRef `json:"ref"`
+	Within time.Duration       `json:"within"`
+}
+
+type tested struct {
+	apitype.EmitterTest
+	Answer foreign.Text `json:"answer,omitzero"`
+}
+
+// Test tries the destination of an emitter that is no plugin; see emit.Try. The owner does that, because its network
+// and its secrets count. ctx must have a deadline.
+func (s *Service) Test(ctx context.Context, e fsm.EmitterInfo, consumer bool) (apitype.EmitterTest, error) {
+	deadline, _ := ctx.Deadline()
+	out, err := call(ctx, s, cmp.Or(e.Owner, s.deps.NodeID), testMethod, s.testHere, testRequest{e.EmitterRef, time.Until(deadline) * 8 / 10})
+	out.Response = out.Answer.For(consumer)
+	return out.EmitterTest, err
+}
+
+func (s *Service) testHere(ctx context.Context, q testRequest) (tested, error) {
+	e, ok := s.deps.Machine.Emitter(q.Ref)
+	if !ok {
+		return tested{}, errors.New("node " + s.deps.Name + " does not know the emitter")
+	}
+	ctx, cancel := context.WithTimeout(ctx, q.Within)
+	defer cancel()
+	id, began := "test-"+uuid.NewString(), time.Now()
+	result := emit.Try(ctx, e.Spec, s.deps.Sinks.For(e.EmitterRef, e.Epoch), id)
+	out := apitype.EmitterTest{
+		OK: result.OK, Node: s.deps.Name, Status: result.Status, Detail: result.Reason, Took: apitype.Duration(time.Since(began).Round(time.Millisecond)),
+	}
+	if e.Spec.Webhook != nil {
+		out.EventID = id
+	}
+	return tested{out, result.Body}, nil
+}

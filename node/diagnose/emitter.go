@@ -1,0 +1,165 @@
+package diagnose
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/internal/words"
+	"penstock/node/storage/retention"
+)
+
+// emitter is the status of an emitter, with what the findings need besides.
+type emitter struct {
+	apitype.Emitter
+	channel *fsm.ChannelInfo
+	ref     delivery.EmitterRef
+	linger  time.Duration
+	runs    bool        // its owner runs it, or tries to
+	status  emit.Status // zero unless it runs
+}
+
+func (e *emitter) String() string { return e.Channel + "/" + e.Name }
+
+// byTrouble orders the states.
+var byTrouble = []string{
+	apitype.EmitterOK, apitype.EmitterSlowed, apitype.EmitterFailing, apitype.EmitterPaused, apitype.EmitterUnknown,
+	apitype.EmitterParked, apitype.EmitterDown, apitype.EmitterHeld,
+}
+
+func (e *emitter) trouble() int {
+	return 2*slices.Index(byTrouble, e.State) + int(min(e.Ledger.Dead+e.Ledger.Poison, 1))
+}
+
+// LedgerRow returns a row of a channel's ledger, with its parked events and batches.
+func LedgerRow(m *fsm.Machine, channelIndex uint64, e fsm.BalanceRow) (row apitype.LedgerRow, parkedBatches uint64) {
+	row = apitype.LedgerRow{
+		Emitter: e.Emitter, Owner: e.Owner, Epoch: e.Epoch, Accepted: e.Accepted, Delivered: e.Delivered, Dead: e.Dead,
+		Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Filtered: e.Filtered, Pending: e.Pending,
+		Balanced: e.Balanced(), Paused: e.Paused, Draining: e.Draining, Removed: e.Removed,
+	}
+	parkedBatches, row.Parked = m.Parked(delivery.EmitterRef{ChannelIndex: channelIndex, EmitterIndex: e.EmitterIndex})
+	row.Parked = min(row.Parked, row.Pending) // it is read a moment later
+	return row, parkedBatches
+}
+
+// emitters returns the emitters of a channel, or of all if channel is "".
+func (v *view) emitters(channel string) (all []emitter) {
+	channels := v.deps.Machine.Channels()
+	for i := range channels {
+		c := &channels[i]
+		if channel != "" && c.Name != channel {
+			continue
+		}
+		ledger, _ := v.deps.Machine.LedgerOf(c.Name)
+		for _, row := range ledger.Rows {
+			at := slices.IndexFunc(c.Spec.Emitters, func(e spec.Emitter) bool { return e.Name == row.Emitter })
+			if at >= 0 && !row.Removed {
+				all = append(all, v.emitter(c, &c.Spec.Emitters[at], row))
+			}
+		}
+	}
+	return all
+}
+
+func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.BalanceRow) emitter {
+	e := emitter{channel: c, ref: delivery.EmitterRef{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex}, linger: declared.Batch.Linger.Duration()}
+	e.Emitter = apitype.Emitter{
+		Channel: c.Name, Name: row.Emitter, Kind: string(declared.Kind), Destination: destination(declared), Recent: v.recent[e.ref].Rates(v.seconds),
+	}
+	e.Ledger, e.ParkedKeys = LedgerRow(v.deps.Machine, c.Index, row)
+	if owned := v.owned[ownedKey{row.Owner, e.ref}]; owned != nil && !row.Paused {
+		e.runs, e.status = true, owned.Status
+	}
+	s := &e.status
+	e.LastSuccess, e.NextAttempt, e.InFlight, e.Retrying, e.Pace = s.LastSuccess.UTC(), s.NextAttempt.UTC(), s.InFlight, s.Retrying, s.Pace
+	if f := s.LastFailure; f != nil {
+		e.LastFailure = &apitype.Failure{
+			At: apitype.Timestamp(f.At.UnixNano()), Class: f.Class.String(), Status: f.Status, Error: f.Reason, Response: f.Body.For(v.consumer(c.Name)),
+		}
+	}
+	e.OldestPending = v.oldestPending(&e)
+	e.State, e.Detail, e.Since = v.stateOf(&e)
+	return e
+}
+
+// oldestPending prefers the owner's exact time. If the owner has read no event, the estimate counts only once it is
+// older than its error, because an emitter that keeps up would seem to be up to a minute behind.
+func (v *view) oldestPending(e *emitter) time.Time {
+	stamp, ok := v.deps.Machine.OldestPending(e.ref)
+	switch estimate := time.Unix(0, stamp); {
+	case !ok:
+	case !e.status.Oldest.IsZero() && !e.status.Oldest.Before(estimate):
+		return e.status.Oldest.UTC()
+	case !e.runs || v.now.Sub(estimate) > startsWithin:
+		return estimate.UTC()
+	}
+	return time.Time{}
+}
+
+// startsWithin is more than the error of fsm.Machine.OldestPending and the time for a move together.
+const startsWithin = 2 * time.Minute
+
+func (v *view) waited(e *emitter) time.Duration {
+	if e.OldestPending.IsZero() {
+		return 0
+	}
+	return v.now.Sub(e.OldestPending)
+}
+
+// stateOf names the most serious thing that holds the emitter up.
+func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
+	s, owner := &e.status, e.Ledger.Owner
+	failing := e.Ledger.Pending > 0 && s.LastFailure != nil
+	switch {
+	case e.Ledger.Paused:
+		return apitype.EmitterPaused, "an operator has paused it", since
+	case owner != "" && v.reports[owner] == nil:
+		return apitype.EmitterUnknown, "its owner " + owner + " does not answer", since
+	case s.Held != "":
+		return apitype.EmitterHeld, s.Held, since
+	case !e.runs && v.waited(e) > startsWithin:
+		return apitype.EmitterHeld, "no node runs it", since
+	case e.runs && s.InFlight+s.Retrying == 0 && s.NextAttempt.IsZero() && v.now.Sub(s.LastSuccess) > startsWithin && v.waited(e) > startsWithin+e.linger:
+		return apitype.EmitterHeld, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
+	case failing && s.Down && s.Limited == 0:
+		return apitype.EmitterDown, s.LastFailure.Reason, s.FailingSince.UTC()
+	case e.ParkedKeys > 0:
+		return apitype.EmitterParked, words.Count(e.ParkedKeys, "order key") + " parked", since
+	case failing && (s.Limited > 0 || s.Pace > 0):
+		return apitype.EmitterSlowed, "the destination limits the rate", since
+	case failing && (s.Retrying > 0 || s.OutOfRoom):
+		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
+	case s.LastFailure != nil && e.Ledger.Dead+e.Ledger.Poison+e.Ledger.Lost > 0 && v.now.Sub(s.LastFailure.At) < recently && e.Recent.Failed > 0:
+		return apitype.EmitterFailing, s.LastFailure.Reason, since
+	}
+	return apitype.EmitterOK, "", since
+}
+
+// recently is how long a failure counts as going on.
+const recently = time.Minute
+
+// destination leaves out the path and the query of a URL, because they may be secrets.
+func destination(e *spec.Emitter) string {
+	switch {
+	case e.Webhook != nil:
+		if u, err := url.Parse(e.Webhook.URL); err == nil && u.Host != "" {
+			return fmt.Sprintf("%s://%s", u.Scheme, u.Host)
+		}
+	case e.File != nil:
+		return e.File.Directory
+	case e.Plugin != nil:
+		return e.Plugin.Name
+	}
+	return ""
+}
+
+func (v *view) backlog(e *emitter) retention.Usage {
+	return v.deps.Forecast.Backlogs(*e.channel)[e.Name]
+}

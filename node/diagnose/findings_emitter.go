@@ -1,0 +1,210 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/internal/words"
+	"penstock/node/dispatch/deadletter"
+)
+
+const (
+	// failsFor is how long an event must have waited before its retries are a finding. Single failures are normal.
+	failsFor = 30 * time.Second
+	// behindBy is the backlog that is a finding although nothing fails. The alert DeliveryLag has the same limit.
+	behindBy = 50_000
+	// quoted is the length of a destination's answer in a finding, in characters.
+	quoted = 160
+)
+
+// emitterFindings returns what is wrong with one emitter. groups are its own, the largest first.
+func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []apitype.Finding) {
+	if !e.Ledger.Balanced {
+		all = append(all, unbalanced.of(apitype.Critical, apitype.Finding{
+			Title: "The ledger of " + e.String() + " does not balance", Consequence: "Its counts cannot be trusted. This is a bug in Penstock.",
+			Remedy: "Please report it, with the ledger and the state hash of every node.", Command: "penstock ledger " + e.Channel + " --output json",
+		}))
+	}
+	if f, ok := v.stateFinding(e); ok {
+		all = append(all, f)
+	}
+	if e.ParkedKeys > 0 {
+		all = append(all, v.parkedFinding(e, groups))
+	}
+	if e.Ledger.Dead > 0 {
+		all = append(all, v.deadFinding(e, groups))
+	}
+	if e.Ledger.Poison > 0 {
+		all = append(all, v.poisonFinding(e, groups))
+	}
+	for i := range all {
+		all[i].Channel, all[i].Emitter = e.Channel, e.Name
+	}
+	return all
+}
+
+// stateFinding describes what holds up the pending events, apart from parked keys.
+func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
+	f = apitype.Finding{Since: e.Since, Command: "penstock emitter show " + e.String()}
+	var k kind
+	critical, auth := false, e.status.LastFailure != nil && e.status.LastFailure.Class == delivery.ClassAuth
+	switch {
+	case e.State == apitype.EmitterHeld:
+		k, critical, f.Title, f.Cause = emitterHeld, true, e.String()+" is held", capital(e.Detail, e.Name)
+		f.Node, f.Remedy = v.nameOf(e.Ledger.Owner), "Remove the cause. The emitter then goes on by itself."
+	case e.State == apitype.EmitterDown:
+		k, critical, f.Title, f.Cause = emitterDown, true, e.String()+" is down", lastFailure(e)
+		if !e.Since.IsZero() {
+			f.Title = e.String() + " has been down for " + words.Duration(v.now.Sub(e.Since))
+		}
+		f.Remedy, f.Command = "Mend the destination."+v.next(e, "probe")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
+	case e.State == apitype.EmitterFailing && e.Retrying > 0 && (auth || v.waited(e) > failsFor || !e.Since.IsZero() && e.Retrying >= 8):
+		k, critical, f.Title, f.Cause = emitterFailing, auth, e.String()+" fails some or all of its events", lastFailure(e)
+		f.Remedy, f.Command = "Mend the destination."+v.next(e, "attempt")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
+	case e.State == apitype.EmitterSlowed && v.waited(e) > failsFor:
+		k, f.Title, f.Cause = emitterFailing, e.String()+" is slowed by its destination", lastFailure(e)
+		f.Remedy = "Raise the destination's limit, or send larger batches."
+	case e.State == apitype.EmitterPaused && e.Ledger.Pending > 0:
+		k, f.Title, f.Remedy, f.Command = emitterPaused, e.String()+" is paused", "Resume it when its destination is ready.", "penstock emitter resume "+e.String()
+	case e.State == apitype.EmitterOK && e.Ledger.Pending > behindBy && v.waited(e) > failsFor:
+		k, f.Title, f.Cause = emitterBehind, e.String()+" is far behind", "It delivers "+words.Rate(e.Recent.Delivered)+" events a second"
+		f.Remedy = "If the backlog does not shrink, raise the emitter's concurrency, or send larger batches."
+	default:
+		return f, false
+	}
+	f.Consequence = v.waiting(e)
+	return k.of(severity(critical), f), true
+}
+
+func lastFailure(e *emitter) string {
+	return "The last attempt failed: " + withAnswer(e.LastFailure.Error, e.LastFailure.Response)
+}
+
+func withAnswer(reason, answer string) string {
+	if strings.TrimSpace(answer) == "" {
+		return reason
+	}
+	return reason + " " + words.Quote(answer, quoted)
+}
+
+// next returns a sentence with a space before it, or "".
+func (v *view) next(e *emitter, what string) string {
+	if !e.NextAttempt.After(v.now) {
+		return ""
+	}
+	return " The next " + what + " is in " + words.Duration(e.NextAttempt.Sub(v.now)+time.Second-1) + "."
+}
+
+// waiting says how many events wait, and for how long that can go on.
+func (v *view) waiting(e *emitter) string {
+	text := words.Count(e.Ledger.Pending, "event") + " " + verb(e.Ledger.Pending, "waits", "wait")
+	if waited := v.waited(e); waited >= time.Second {
+		text += ", the oldest for " + words.Duration(waited)
+	}
+	left, grows := v.backlog(e).SecondsLeft()
+	if ofLog, ok := v.deps.Forecast.Log().SecondsLeft(); ok && grows {
+		left = min(left, ofLog)
+	}
+	if !grows || e.State == apitype.EmitterFailing || e.State == apitype.EmitterSlowed || e.State == apitype.EmitterOK {
+		return text + "." // some events still leave, so the forecast would be too short
+	}
+	return text + ". At this rate there is room for " + words.Seconds(left) + "."
+}
+
+func verb(n uint64, singular, plural string) string {
+	if n == 1 {
+		return singular
+	}
+	return plural
+}
+
+// causes describes the groups in one state by the largest. subject is its type if it is the only one.
+type causes struct {
+	text, subject string
+	first, last   time.Time
+	refused       bool // the destination has judged the events of the largest group
+}
+
+func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c causes) {
+	var largest apitype.Group
+	count, types := 0, map[string]bool{}
+	for _, of := range groups {
+		if of.Newest.State != state {
+			continue
+		}
+		g := of.For(v.consumer(e.Channel))
+		if count++; count == 1 {
+			largest, c.first, c.refused = g, g.First, of.Newest.Class == delivery.ClassPermanent
+		}
+		types[g.Type] = true
+		if g.First.Before(c.first) {
+			c.first = g.First
+		}
+		if g.Last.After(c.last) {
+			c.last = g.Last
+		}
+	}
+	c.text = withAnswer(largest.Reason, largest.Response)
+	switch {
+	case count == 0:
+	case count == 1:
+		c.text = "The cause: " + c.text
+	default:
+		c.text = fmt.Sprintf("The most frequent of %d causes: %s", count, c.text)
+	}
+	if len(types) == 1 && largest.Type != "" {
+		c.subject = fmt.Sprintf("%.80s", largest.Type)
+	}
+	return c
+}
+
+func selector(e *emitter) string { return " --channel " + e.Channel + " --emitter " + e.Name }
+
+func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
+	c := v.causesOf(e, groups, fsm.StateParked)
+	f := apitype.Finding{
+		Title: e.String() + " has " + words.Count(e.ParkedKeys, "parked key"), Cause: c.text,
+		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
+		Remedy:      "Mend the destination and retry the emitter, or discard the parked events.", Command: "penstock emitter retry " + e.String(),
+	}
+	if c.subject != "" {
+		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
+	}
+	return keysParked.of(apitype.Critical, f)
+}
+
+func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
+	c, n := v.causesOf(e, groups, fsm.StateDead), e.Ledger.Dead
+	goesOn := v.now.Sub(c.last) < recently
+	f := apitype.Finding{
+		Title: e.String() + " has " + words.Count(n, "dead letter"), Cause: c.text, Since: c.first,
+		Consequence: words.Count(n, "event") + verb(n, " is", " are") + " kept, but not delivered.",
+		Remedy:      "Mend the cause and replay them, or discard them.", Command: "penstock dlq replay" + selector(e) + " --wait",
+	}
+	switch {
+	case goesOn && c.refused:
+		f.Title = e.String() + " refuses " + cmp.Or(c.subject, "events")
+		f.Consequence = words.Count(n, "event") + verb(n, " is a dead letter", " are dead letters") + " so far."
+	case c.subject != "":
+		f.Title += " of " + c.subject
+	}
+	return deadLetters.of(severity(goesOn && n > 1), f)
+}
+
+func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
+	c, n := v.causesOf(e, groups, fsm.StatePoison), e.Ledger.Poison
+	f := apitype.Finding{
+		Title: e.String() + " has " + words.Count(n, "poison event"), Cause: c.text, Since: c.first,
+		Consequence: "Poison is kept, but never tried again by itself.",
+		Remedy:      "Mend the producer or the spec. Then replay the events with force, or discard them.", Command: "penstock dlq" + selector(e),
+	}
+	if c.subject != "" {
+		f.Title += " of " + c.subject
+	}
+	return poison.of(apitype.Warning, f)
+}

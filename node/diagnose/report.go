@@ -1,0 +1,78 @@
+package diagnose
+
+import (
+	"context"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/internal/delivery"
+	"penstock/node/history"
+	"penstock/node/ingest/source"
+)
+
+const reportMethod method[struct{}, *report] = "node.report"
+
+// report is what only one node knows.
+type report struct {
+	NotReady string                   `json:"not_ready,omitempty"`
+	Findings []apitype.Finding        `json:"findings,omitempty"` // from its metrics
+	Emitters []ownedEmitter           `json:"emitters,omitempty"`
+	Sources  map[uint64]source.Health `json:"sources"`
+}
+
+type ownedEmitter struct {
+	Ref    delivery.EmitterRef `json:"ref"`
+	Status emit.Status         `json:"status"`
+	Recent history.Figures     `json:"recent,omitzero"`
+}
+
+func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
+	r := &report{Findings: s.conditions.findings(), Sources: s.deps.Sources("")}
+	if err := s.deps.Ready(); err != nil {
+		r.NotReady = err.Error()
+	}
+	recent, _ := s.deps.Rings.Recent(s.deps.Cluster.Now())
+	for ref, status := range s.deps.Runners.Statuses(ctx) {
+		r.Emitters = append(r.Emitters, ownedEmitter{ref, status, recent[ref]})
+	}
+	return r, nil
+}
+
+// allReports returns the reports by node. They are asked for in this node's own name, because all callers share them.
+func (s *Service) allReports() map[string]*report {
+	return s.reports.get(func() (map[string]*report, time.Duration) {
+		return callAll(context.Background(), s, reportMethod, s.reportHere, struct{}{}), time.Second
+	})
+}
+
+const historyMethod method[historyRequest, []history.Step] = "node.history"
+
+type historyRequest struct {
+	Last   string         `json:"last"`
+	Series history.Series `json:"series"`
+}
+
+func (s *Service) historyHere(_ context.Context, q historyRequest) ([]history.Step, error) {
+	for i, span := range history.Spans {
+		if span.Name == q.Last {
+			return s.deps.Rings.Steps(i, q.Series), nil
+		}
+	}
+	return nil, nil
+}
+
+// History merges what the nodes remember of a series.
+func (s *Service) History(ctx context.Context, series history.Series, span history.Span) apitype.History {
+	answers := callAll(ctx, s, historyMethod, s.historyHere, historyRequest{span.Name, series})
+	var views [][]history.Step
+	for _, steps := range answers {
+		views = append(views, steps)
+	}
+	now := s.deps.Cluster.Now().UTC()
+	from := now.Truncate(span.Step).Add(span.Step - span.Length)
+	return apitype.History{
+		From: from, To: now, Step: apitype.Duration(span.Step), Points: history.Merge(from, views...),
+		Silent: silentOf(s.deps.Cluster.Members(), answers),
+	}
+}

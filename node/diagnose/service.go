@@ -1,0 +1,145 @@
+package diagnose
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/cluster"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/history"
+	"penstock/node/ingest/source"
+	"penstock/node/storage/retention"
+)
+
+// Cluster is the part of cluster.Cluster that this package uses.
+type Cluster interface {
+	Status() cluster.Status
+	Members() []cluster.Member
+	Now() time.Time
+	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
+	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+}
+
+// Runners is the part of owner.Runners that this package uses.
+type Runners interface {
+	Statuses(context.Context) map[delivery.EmitterRef]emit.Status
+	RetryAll(context.Context, delivery.EmitterRef) (stuck int, probe bool, err error)
+}
+
+// Deps are the parts that a Service works with. All are required.
+type Deps struct {
+	// NodeID is this node's id as a member, and Name the one that people know. They differ for a log in a bucket.
+	NodeID, Name string
+	Cluster      Cluster
+	Machine      *fsm.Machine
+	Runners      Runners
+	Sources      func(channel string) map[uint64]source.Health // source.Service.HealthHere
+	Ready        func() error
+	Catalog      *deadletter.Catalog
+	Rings        *history.Rings
+	Forecast     *retention.Forecast
+	Metrics      prometheus.Gatherer
+	Sinks        emit.SinkDeps
+}
+
+// Service answers for the whole cluster. It is safe for concurrent use.
+type Service struct {
+	deps       Deps
+	conditions conditions
+	reports    shared[map[string]*report]
+	groups     shared[deadletter.Groups]
+}
+
+// New returns a Service and registers its handlers for other nodes' requests.
+func New(deps Deps) *Service {
+	s := &Service{deps: deps}
+	handle(s, reportMethod, s.reportHere)
+	handle(s, historyMethod, s.historyHere)
+	handle(s, retryMethod, s.retryHere)
+	handle(s, testMethod, s.testHere)
+	return s
+}
+
+// method is a request between nodes. Its request and answer are JSON, and fields are only ever added.
+type method[In, Out any] string
+
+func handle[In, Out any](s *Service, m method[In, Out], here func(context.Context, In) (Out, error)) {
+	s.deps.Cluster.Handle(string(m), func(ctx context.Context, _ string, body []byte) ([]byte, error) {
+		var in In
+		if err := json.Unmarshal(body, &in); err != nil {
+			return nil, fmt.Errorf("%s request: %w", m, err)
+		}
+		out, err := here(ctx, in)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(out)
+	})
+}
+
+// call asks a node. If that is this one, it calls here.
+func call[In, Out any](ctx context.Context, s *Service, node string, m method[In, Out], here func(context.Context, In) (Out, error), in In) (out Out, err error) {
+	if node == s.deps.NodeID {
+		return here(ctx, in)
+	}
+	body, err := json.Marshal(in)
+	if err == nil {
+		body, err = s.deps.Cluster.Call(ctx, node, string(m), body)
+	}
+	if err == nil {
+		err = json.Unmarshal(body, &out)
+	}
+	if err != nil {
+		return out, fmt.Errorf("ask node %s: %w", node, err)
+	}
+	return out, nil
+}
+
+// answerWithin limits the wait for the other nodes. Those known to be unreachable are not asked.
+const answerWithin = time.Second
+
+// callAll returns the answers of the members that give one, this node included.
+func callAll[In, Out any](ctx context.Context, s *Service, m method[In, Out], here func(context.Context, In) (Out, error), in In) map[string]Out {
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	var (
+		mu      sync.Mutex
+		calls   sync.WaitGroup
+		answers = map[string]Out{}
+	)
+	nodes := []string{s.deps.NodeID}
+	for _, member := range s.deps.Cluster.Members() {
+		if member.Reachable && member.ID != s.deps.NodeID {
+			nodes = append(nodes, member.ID)
+		}
+	}
+	for _, node := range nodes {
+		calls.Go(func() {
+			if out, err := call(ctx, s, node, m, here, in); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[node] = out
+			}
+		})
+	}
+	calls.Wait()
+	return answers
+}
+
+// silentOf returns the members without an answer.
+func silentOf[Out any](members []cluster.Member, answers map[string]Out) (ids []string) {
+	for _, m := range members {
+		if _, ok := answers[m.ID]; !ok {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,235 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/cluster"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/history"
+	"penstock/node/ingest/source"
+)
+
+// MayConsume reports whether the caller may read the events of a channel, and thus the words of other systems.
+type MayConsume func(channel string) bool
+
+// view is all that is known at one moment, for one caller.
+type view struct {
+	deps     *Deps
+	consumer MayConsume
+	now      time.Time
+	cluster  cluster.Status
+	members  []cluster.Member
+	reports  map[string]*report
+	owned    map[ownedKey]*ownedEmitter
+	recent   map[history.Series]history.Figures // with the times of all owners
+	seconds  float64                            // that recent covers
+}
+
+type ownedKey struct {
+	node string
+	ref  delivery.EmitterRef
+}
+
+// look gives up the caller's core while it waits for the other nodes.
+func (s *Service) look(ctx context.Context, consumer MayConsume) (*view, error) {
+	cores.Leave(ctx)
+	v := &view{deps: &s.deps, consumer: consumer, reports: s.allReports(), owned: map[ownedKey]*ownedEmitter{}}
+	if err := cores.Step(ctx); err != nil {
+		return nil, err
+	}
+	v.now, v.cluster, v.members = s.deps.Cluster.Now().UTC(), s.deps.Cluster.Status(), s.deps.Cluster.Members()
+	v.recent, v.seconds = s.deps.Rings.Recent(v.now)
+	for node, r := range v.reports {
+		for i := range r.Emitters {
+			e := &r.Emitters[i]
+			if v.owned[ownedKey{node, e.Ref}] = e; node == s.deps.NodeID {
+				continue
+			}
+			for _, series := range []history.Series{e.Ref, {ChannelIndex: e.Ref.ChannelIndex}, {}} {
+				v.recent[series] = v.recent[series].WithTimes(e.Recent)
+			}
+		}
+	}
+	return v, nil
+}
+
+// Emitters returns the emitters of a channel, or of all if channel is "".
+func (s *Service) Emitters(ctx context.Context, channel string, consumer MayConsume) (apitype.EmitterList, error) {
+	v, err := s.look(ctx, consumer)
+	if err != nil {
+		return apitype.EmitterList{}, err
+	}
+	out := apitype.EmitterList{Emitters: []apitype.Emitter{}, Silent: silentOf(v.members, v.reports)}
+	for _, e := range v.emitters(channel) {
+		out.Emitters = append(out.Emitters, e.Emitter)
+	}
+	return out, nil
+}
+
+// Emitter returns one emitter. ok is false if it does not exist.
+func (s *Service) Emitter(ctx context.Context, channel, name string, consumer MayConsume) (out apitype.EmitterDetail, ok bool, err error) {
+	v, err := s.look(ctx, consumer)
+	if err != nil {
+		return out, false, err
+	}
+	all := v.emitters(channel)
+	i := slices.IndexFunc(all, func(e emitter) bool { return e.Name == name })
+	if i < 0 {
+		return out, false, nil
+	}
+	groups, err := s.deps.Catalog.Groups(ctx, deadletter.Every(channel, name), v.now)
+	if err != nil {
+		return out, false, err
+	}
+	out = apitype.EmitterDetail{Emitter: all[i].Emitter, Findings: v.emitterFindings(&all[i], groups.All)}
+	for _, f := range v.reportedFindings() {
+		if f.Channel == channel && f.Emitter == name {
+			out.Findings = append(out.Findings, f)
+		}
+	}
+	out.Backlog, out.Findings = new(v.backlog(&all[i]).Answer()), ranked(out.Findings)
+	return out, true, nil
+}
+
+// maxFindings limits the findings in a Status.
+const maxFindings = 100
+
+// Status returns the findings, with the first top channels, emitters and sources.
+func (s *Service) Status(ctx context.Context, top int, consumer MayConsume) (apitype.Status, error) {
+	groups := s.allGroups(ctx)
+	v, err := s.look(ctx, consumer)
+	if err != nil {
+		return apitype.Status{}, err
+	}
+	emitters, channels, sources := v.emitters(""), v.channels(), v.sources()
+	out := apitype.Status{
+		Cluster: v.cluster.ClusterName, NodeID: s.deps.Name, At: v.now, Nodes: v.nodes(emitters), Totals: v.totals(channels, emitters),
+		Channels: channels[:min(len(channels), top)], Sources: sources[:min(len(sources), top)], Emitters: []apitype.Emitter{},
+	}
+	out.Totals.Sources = len(sources)
+	findings := v.findings(out.Nodes, emitters, sources, groups.All)
+	out.Headline, out.Summary = headline(findings, out.Totals), summary(out.Nodes, out.Totals)
+	out.Findings, out.MoreFindings = findings[:min(len(findings), maxFindings)], max(0, len(findings)-maxFindings)
+	slices.SortStableFunc(emitters, func(a, b emitter) int {
+		return cmp.Or(cmp.Compare(b.trouble(), a.trouble()), cmp.Compare(roughly(b.Recent.Delivered), roughly(a.Recent.Delivered)))
+	})
+	for _, e := range emitters[:min(len(emitters), top)] {
+		out.Emitters = append(out.Emitters, e.Emitter)
+	}
+	return out, nil
+}
+
+// roughly keeps the order of similar rates from changing with every answer.
+func roughly(rate float64) (magnitude int) {
+	for ; rate >= 0.1; rate /= 4 {
+		magnitude++
+	}
+	return magnitude
+}
+
+// allGroups spends at most a hundredth of a core on the groups for findings, once their types are read. The findings
+// take their counts from the ledger, so only a cause can be a little old.
+func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
+	cores.Leave(ctx)
+	return s.groups.get(func() (deadletter.Groups, time.Duration) {
+		began := time.Now()
+		groups, err := s.deps.Catalog.Groups(ctx, deadletter.Every("", ""), s.deps.Cluster.Now())
+		switch took := time.Since(began); {
+		case err != nil || len(groups.All) == 0 || !groups.Complete && groups.Unread == 0:
+			return groups, 0
+		case !groups.Complete:
+			return groups, time.Second
+		default:
+			return groups, min(100*(took-groups.Waited), 10*time.Second)
+		}
+	})
+}
+
+func (v *view) nodes(emitters []emitter) []apitype.Node {
+	owns := map[string]int{}
+	for i := range emitters {
+		owns[emitters[i].Ledger.Owner]++
+	}
+	members := v.members
+	if !slices.ContainsFunc(members, func(m cluster.Member) bool { return m.ID == v.deps.NodeID }) {
+		members = append(slices.Clone(members), cluster.Member{ID: v.deps.NodeID})
+	}
+	var all []apitype.Node
+	for _, m := range members {
+		n := apitype.Node{ID: v.nameOf(m.ID), Voter: m.Suffrage == "voter", Leader: m.Leader, State: apitype.NodeReady, Owns: owns[m.ID]}
+		switch r := v.reports[m.ID]; {
+		case r == nil && m.Reachable:
+			n.State, n.Reason = apitype.NodeSilent, "it runs, but did not say how it fares; it may be overloaded, or of an older version"
+		case r == nil:
+			n.State, n.Reason = apitype.NodeSilent, "it is down, or "+v.deps.Name+" cannot reach it"
+		case r.NotReady != "":
+			n.State, n.Reason = apitype.NodeNotReady, r.NotReady
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+// nameOf returns the name under which people know a member.
+func (v *view) nameOf(id string) string {
+	if id == v.deps.NodeID {
+		return v.deps.Name
+	}
+	return id
+}
+
+// channels returns all channels, the busiest first.
+func (v *view) channels() []apitype.ChannelRate {
+	all := []apitype.ChannelRate{}
+	for _, c := range v.deps.Machine.Channels() {
+		all = append(all, apitype.ChannelRate{
+			Name: c.Name, Accepted: c.Accepted, Emitters: len(c.Spec.Emitters), Sources: len(c.Spec.Sources), Inbound: c.Spec.Inbound != nil,
+			Recent: v.recent[history.Series{ChannelIndex: c.Index}].Rates(v.seconds),
+		})
+	}
+	slices.SortStableFunc(all, func(a, b apitype.ChannelRate) int {
+		return cmp.Compare(roughly(b.Recent.Accepted), roughly(a.Recent.Accepted))
+	})
+	return all
+}
+
+// sources returns all sources, those with an error first.
+func (v *view) sources() []apitype.ChannelSource {
+	all := []apitype.ChannelSource{}
+	for _, info := range v.deps.Machine.Sources() {
+		all = append(all, apitype.ChannelSource{Channel: info.Channel, Source: source.StatusOf(info, v.sourcesOn(info), v.consumer(info.Channel))})
+	}
+	slices.SortStableFunc(all, func(a, b apitype.ChannelSource) int { return cmp.Compare(min(len(b.Error), 1), min(len(a.Error), 1)) })
+	return all
+}
+
+// sourcesOn returns nil if the source's owner does not answer.
+func (v *view) sourcesOn(info fsm.SourceInfo) map[uint64]source.Health {
+	if r := v.reports[info.Owner]; r != nil {
+		return r.Sources
+	}
+	if info.Owner == "" {
+		return map[uint64]source.Health{}
+	}
+	return nil
+}
+
+func (v *view) totals(channels []apitype.ChannelRate, emitters []emitter) apitype.Totals {
+	t := apitype.Totals{Channels: len(channels), Emitters: len(emitters), Balanced: true, Recent: v.recent[history.Series{}].Rates(v.seconds)}
+	for _, c := range channels {
+		t.Accepted += c.Accepted
+	}
+	for i := range emitters {
+		l := &emitters[i].Ledger
+		t.Pending, t.Parked, t.Dead, t.Poison = t.Pending+l.Pending, t.Parked+l.Parked, t.Dead+l.Dead, t.Poison+l.Poison
+		t.Balanced = t.Balanced && l.Balanced
+	}
+	return t
+}

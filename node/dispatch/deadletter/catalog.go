@@ -1,0 +1,251 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
+	"penstock/internal/loop"
+	"penstock/node/storage/logread"
+)
+
+// Catalog knows the two things about dead letters that the replicated state lacks: the types of their events, which are
+// in the log, and examples of the destinations' answers, which are in their owners' volumes.
+//
+// It reads them only when somebody asks, and remembers them. A request reads for a moment, and leaves the rest to Run.
+// It is safe for concurrent use.
+type Catalog struct {
+	deps     CatalogDeps
+	behind   chan struct{}       // a request has left types unread
+	wanted   chan fsm.DeadLetter // letters whose answer is wanted as an example
+	examples *lru.Cache[exampleKey, example]
+	fetched  loop.Signal // fires when wanted has been emptied
+
+	mu    sync.Mutex
+	types map[eventKey]uint16 // index into names; about 40 bytes for each open dead letter
+	names []string            // names[0] is "", for a type that is unreadable, too long or one too many
+	index map[string]uint16
+}
+
+// CatalogDeps are the parts that a Catalog works with. All are required.
+type CatalogDeps struct {
+	Machine *fsm.Machine
+	Reader  *logread.Reader
+	Cores   *cores.Cores
+	// Attempts is Service.Attempts.
+	Attempts func(context.Context, fsm.DeadLetter) []Attempt
+	// Violation says why an event was accepted as poison, or is "". It may quote the event.
+	Violation func(context.Context, fsm.ChannelInfo, event.Event) string
+}
+
+type eventKey struct{ channelIndex, seq uint64 }
+
+type exampleKey struct {
+	delivery.EmitterRef
+	fingerprint delivery.Fingerprint
+	state       string
+	eventType   string
+}
+
+type example struct {
+	answer foreign.Text
+	at     time.Time
+}
+
+const (
+	maxTypes    = 4096
+	maxExamples = 2048
+	// exampleAge is when an example is read again. A stuck batch may fail differently by then, or an owner be back.
+	exampleAge = time.Minute
+)
+
+// NewCatalog returns an empty Catalog.
+func NewCatalog(deps CatalogDeps) *Catalog {
+	c := &Catalog{deps: deps, behind: make(chan struct{}, 1), wanted: make(chan fsm.DeadLetter, maxExampled)}
+	c.examples, _ = lru.New[exampleKey, example](maxExamples) // fails only for a size below 1
+	c.types, c.names, c.index = map[eventKey]uint16{}, []string{""}, map[string]uint16{}
+	return c
+}
+
+// Run does the reading that requests have left, until ctx ends.
+func (c *Catalog) Run(ctx context.Context) {
+	var examples sync.WaitGroup
+	defer examples.Wait()
+	examples.Go(func() { c.fetchExamples(ctx) })
+	for {
+		select {
+		case <-c.behind:
+			c.readTypes(cores.Begin(ctx, c.deps.Cores, "node: types of dead letters"))
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (c *Catalog) readTypes(ctx context.Context) {
+	defer cores.Leave(ctx)
+	types := c.newTypeReader(ctx)
+	defer types.close()
+	for _, state := range []string{"", fsm.StateParked} {
+		for d := range c.deps.Machine.Letters(fsm.LetterQuery{State: state}) {
+			if _, ok := types.listed(d); !ok {
+				return
+			}
+		}
+	}
+}
+
+func (c *Catalog) known(d *fsm.DeadLetter) (eventType string, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i, ok := c.types[eventKey{d.ChannelIndex, d.Seq}]
+	return c.names[i], ok
+}
+
+// remember returns the type as it is listed.
+func (c *Catalog) remember(d *fsm.DeadLetter, eventType string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i, ok := c.index[eventType]
+	if !ok && eventType != "" && len(eventType) <= maxType && len(c.names) < maxTypes {
+		eventType = strings.Clone(eventType) // lets go of the request
+		i = uint16(len(c.names))
+		c.names, c.index[eventType] = append(c.names, eventType), i
+	}
+	c.types[eventKey{d.ChannelIndex, d.Seq}] = i
+	return c.names[i]
+}
+
+// forgetResolved bounds the memory. Once most remembered events are resolved, it forgets all, and they are read again.
+func (c *Catalog) forgetResolved() {
+	open := 0
+	for _, e := range c.deps.Machine.Emitters() {
+		parked, _ := c.deps.Machine.Parked(e.EmitterRef)
+		open += int(e.Dead + e.Poison + parked)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.types) > 2*open+maxTypes {
+		c.types, c.names, c.index = map[eventKey]uint16{}, []string{""}, map[string]uint16{}
+	}
+}
+
+// typeReader finds types for one goroutine. It reads the log in the turns of each letter's channel.
+type typeReader struct {
+	*Catalog
+	ctx          context.Context
+	reader       *logread.Reader
+	channelIndex uint64
+}
+
+func (c *Catalog) newTypeReader(ctx context.Context) *typeReader {
+	c.forgetResolved()
+	return &typeReader{Catalog: c, ctx: ctx, reader: c.deps.Reader}
+}
+
+func (t *typeReader) close() { t.reader.EndTurn() }
+
+// listed returns the type for a group, which is "" if it cannot be known. ok is false if the context has ended first.
+func (t *typeReader) listed(d *fsm.DeadLetter) (eventType string, ok bool) {
+	if eventType, ok = t.known(d); ok || t.ctx.Err() != nil {
+		return eventType, ok
+	}
+	eventType, err := t.read(d)
+	if err != nil { // it may be readable later, so it is not remembered
+		return "", t.ctx.Err() == nil
+	}
+	return t.remember(d, eventType), true
+}
+
+// exact returns the type even if it is not listed. It is "" if the event is lost or deleted.
+func (t *typeReader) exact(d *fsm.DeadLetter) (string, error) {
+	if eventType, _ := t.known(d); eventType != "" {
+		return eventType, nil
+	}
+	eventType, err := t.read(d)
+	if err == nil {
+		t.remember(d, eventType)
+	}
+	return eventType, err
+}
+
+func (t *typeReader) read(d *fsm.DeadLetter) (string, error) {
+	if err := cores.Step(t.ctx); err != nil {
+		return "", err
+	}
+	if d.ChannelIndex != t.channelIndex {
+		t.close()
+		t.reader, t.channelIndex = t.deps.Reader.InTurns(t.ctx, d.ChannelIndex), d.ChannelIndex
+	}
+	defer t.reader.EndTurn() // the next read may wait for a core
+	it, err := t.reader.At(d.ChannelIndex, d.Position)
+	if errors.As(err, new(*logread.LostError)) || errors.As(err, new(*logread.GoneError)) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	e, err := it.Request.Event(it.I)
+	return e.Type, err
+}
+
+func (c *Catalog) keyOf(d *fsm.DeadLetter) exampleKey {
+	eventType, _ := c.known(d)
+	return exampleKey{d.EmitterRef, d.Fingerprint, d.State, eventType}
+}
+
+// exampleFor returns an answer to d or to another letter of its group. ok is false while it is being fetched.
+func (c *Catalog) exampleFor(d *fsm.DeadLetter) (answer foreign.Text, ok bool) {
+	x, ok := c.examples.Get(c.keyOf(d))
+	if !ok || time.Since(x.at) > exampleAge && (x.answer.Len() == 0 || d.StuckEvents > 0) {
+		select {
+		case c.wanted <- *d:
+		default: // the next request asks again
+		}
+	}
+	return x.answer, ok
+}
+
+func (c *Catalog) fetchExamples(ctx context.Context) {
+	for {
+		select {
+		case d := <-c.wanted:
+			if x, ok := c.examples.Peek(c.keyOf(&d)); !ok || time.Since(x.at) > exampleAge {
+				c.examples.Add(c.keyOf(&d), example{c.answerTo(ctx, &d), time.Now()})
+			}
+			if len(c.wanted) == 0 {
+				c.fetched.Fire()
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// answerTo returns the answer to the attempt that made d a dead letter, or else the reason why its event is invalid.
+func (c *Catalog) answerTo(ctx context.Context, d *fsm.DeadLetter) (answer foreign.Text) {
+	for _, a := range c.deps.Attempts(ctx, *d) {
+		if a.At.UnixNano() <= d.At { // later ones are replays
+			answer = a.Response
+		}
+	}
+	ch, ok := c.deps.Machine.ChannelByIndex(d.ChannelIndex)
+	if !ok || d.State != fsm.StatePoison || answer.Len() > 0 {
+		return answer
+	}
+	ctx = cores.Begin(ctx, c.deps.Cores, "node: examples of dead letters")
+	defer cores.Leave(ctx)
+	if e, err := Load(c.deps.Reader, d); err == nil && e.Invalid {
+		return foreign.Stored([]byte(c.deps.Violation(ctx, ch, e.Event)))
+	}
+	return answer
+}

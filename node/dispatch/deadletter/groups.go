@@ -1,0 +1,226 @@
+package deadletter
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
+	"penstock/internal/loop"
+)
+
+const (
+	// An emitter shows at most maxShown groups in each state. The rest are one group. While the letters are counted, it
+	// has up to maxCounted, so that a large group is found although rare causes came first.
+	maxShown   = 20
+	maxCounted = 2000
+	// maxExampled is the number of groups, the largest, that get an example of an answer.
+	maxExampled = 64
+	// A request reads types for readFor, and waits for examples for exampleWait.
+	readFor     = 100 * time.Millisecond
+	exampleWait = 50 * time.Millisecond
+
+	hourSteps = 30
+)
+
+// Groups are dead letters and parked batches by cause. They must not be changed.
+type Groups struct {
+	All      []*Group // the largest first
+	Unread   uint64   // as in apitype.Groups
+	Complete bool
+	Waited   time.Duration // for examples, which takes no CPU
+}
+
+// Group is apitype.Group before it is shown to a caller.
+type Group struct {
+	Newest   fsm.DeadLetter // with its id; it stands for the whole group, unless Rest is set
+	Type     string
+	Rest     bool // it collects the rarest causes
+	Events   uint64
+	First    int64 // stamp
+	LastHour [hourSteps]uint32
+	Response foreign.Text
+}
+
+// groupKey tells apart the groups of one emitter and state. Its zero value is the rest.
+type groupKey struct {
+	fingerprint delivery.Fingerprint
+	eventType   string
+}
+
+// tally counts the groups of one emitter in one state.
+type tally map[groupKey]*Group
+
+func (t tally) add(d *fsm.DeadLetter, eventType string, now int64) {
+	key := groupKey{d.Fingerprint, eventType}
+	g := t[key]
+	if g == nil && len(t) >= maxCounted {
+		key = groupKey{}
+		g = t[key]
+	}
+	at := FailedAt(d)
+	if g == nil {
+		g = &Group{Type: key.eventType, Rest: key == groupKey{}, First: at, Newest: *d}
+		t[key] = g
+	}
+	g.Events, g.First = g.Events+Events(d), min(g.First, at)
+	if at >= FailedAt(&g.Newest) {
+		g.Newest = *d
+	}
+	if step := max(0, now-at) / int64(time.Hour/hourSteps); step < hourSteps {
+		g.LastHour[hourSteps-1-step] += uint32(Events(d))
+	}
+}
+
+// shown returns the largest groups, and one for the rest.
+func (t tally) shown() (all []*Group) {
+	rest := t[groupKey{}]
+	delete(t, groupKey{})
+	all = slices.SortedFunc(maps.Values(t), largestFirst)
+	for _, g := range all[min(len(all), maxShown):] {
+		if rest == nil {
+			rest = &Group{Rest: true, First: g.First, Newest: g.Newest}
+		}
+		rest.Events, rest.First = rest.Events+g.Events, min(rest.First, g.First)
+		if FailedAt(&g.Newest) > FailedAt(&rest.Newest) {
+			rest.Newest = g.Newest
+		}
+		for i, n := range g.LastHour {
+			rest.LastHour[i] += n
+		}
+	}
+	if all = slices.Clone(all[:min(len(all), maxShown)]); rest != nil {
+		all = append(all, rest)
+	}
+	return all
+}
+
+func largestFirst(a, b *Group) int {
+	x, y := &a.Newest, &b.Newest
+	return cmp.Or(cmp.Compare(b.Events, a.Events), cmp.Compare(x.ChannelIndex, y.ChannelIndex), cmp.Compare(x.EmitterIndex, y.EmitterIndex), cmp.Compare(x.Seq, y.Seq))
+}
+
+// Groups counts the selected letters by cause. Without a state in s, it counts the parked batches too. The counts are
+// always current. Types and examples are added as far as a moment's reading allows.
+func (c *Catalog) Groups(ctx context.Context, s Selector, now time.Time) (out Groups, err error) {
+	reading, cancel := context.WithTimeout(ctx, readFor)
+	defer cancel()
+	count := counter{out: &out, rule: s.rule(), types: c.newTypeReader(reading), now: now.UnixNano()}
+	defer count.types.close()
+	states := []string{s.State}
+	if s.State == "" {
+		states = append(states, fsm.StateParked)
+	}
+	for _, state := range states {
+		if err := count.walk(ctx, fsm.LetterQuery{Channel: s.Channel, Emitter: s.Emitter, State: state}); err != nil {
+			return Groups{}, fmt.Errorf("group dead letters: %w", err)
+		}
+	}
+	slices.SortFunc(out.All, largestFirst)
+	if out.Unread > 0 {
+		loop.Poke(c.behind)
+	}
+	cores.Leave(ctx)
+	began := time.Now()
+	out.Complete = c.addExamples(ctx, out.All) && out.Unread == 0
+	out.Waited = time.Since(began)
+	return out, nil
+}
+
+// counter is one call of Groups. The letters come by emitter, so it holds the tallies of one emitter at a time.
+type counter struct {
+	out     *Groups
+	rule    *rule
+	types   *typeReader
+	now     int64
+	emitter delivery.EmitterRef
+	byState map[string]tally
+}
+
+func (c *counter) walk(ctx context.Context, q fsm.LetterQuery) error {
+	defer c.endEmitter()
+	seen := 0
+	for d := range c.types.deps.Machine.Letters(q) {
+		if seen++; seen%1024 == 0 {
+			if err := cores.Step(ctx); err != nil {
+				return err
+			}
+		}
+		if c.rule.selects(d) {
+			c.add(d)
+		}
+	}
+	return nil
+}
+
+func (c *counter) add(d *fsm.DeadLetter) {
+	eventType, ok := c.types.listed(d)
+	if !ok {
+		c.out.Unread += Events(d)
+	}
+	if !c.rule.SelectsType(eventType) {
+		return
+	}
+	if c.byState == nil || d.EmitterRef != c.emitter {
+		c.endEmitter()
+		c.emitter, c.byState = d.EmitterRef, map[string]tally{}
+	}
+	t := c.byState[d.State]
+	if t == nil {
+		t = tally{}
+		c.byState[d.State] = t
+	}
+	t.add(d, eventType, c.now)
+}
+
+func (c *counter) endEmitter() {
+	for _, t := range c.byState {
+		for _, g := range t.shown() {
+			g.Newest.Name()
+			c.out.All = append(c.out.All, g)
+		}
+	}
+	c.byState = nil
+}
+
+// addExamples reports whether none of them is still being fetched.
+func (c *Catalog) addExamples(ctx context.Context, groups []*Group) bool {
+	add := func() (all bool) {
+		all = true
+		for _, g := range groups[:min(len(groups), maxExampled)] {
+			if !g.Rest {
+				var ok bool
+				g.Response, ok = c.exampleFor(&g.Newest)
+				all = all && ok
+			}
+		}
+		return all
+	}
+	fetched := c.fetched.Wait()
+	if add() {
+		return true
+	}
+	loop.SleepOrWake(ctx, exampleWait, fetched)
+	return add()
+}
+
+// For describes the group to a consumer of its channel, or to anybody else.
+func (g *Group) For(consumer bool) apitype.Group {
+	d := &g.Newest
+	out := apitype.Group{
+		Channel: d.Channel, Emitter: d.Emitter, State: d.State, Events: g.Events, Reason: "other causes",
+		First: time.Unix(0, g.First).UTC(), Last: time.Unix(0, FailedAt(d)).UTC(), LastHour: g.LastHour[:],
+	}
+	if !g.Rest {
+		out.Type, out.Fingerprint, out.Class, out.Status = g.Type, d.Fingerprint.String(), d.Class.String(), int(d.Status)
+		out.Example, out.Reason, out.Response = d.ID, d.Reason, g.Response.For(consumer)
+	}
+	return out
+}

@@ -1,0 +1,197 @@
+package deadletter
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+)
+
+// Selector chooses dead letters, or stuck batches. Lists, exports and discards choose by the rule of a job, so that
+// they agree with a replay.
+type Selector struct {
+	Channel, Emitter, State string
+	// Job has the other criteria. Its Force is set, because poison needs that only to be sent.
+	Job command.JobStart
+}
+
+// maxType leaves room for the rest of the selection in an audit record.
+const maxType = 512
+
+var errorPattern = regexp.MustCompile(`^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)?$`)
+
+// ParseSelector checks a client's selector. Ages count back from now. An error names the field.
+func ParseSelector(in apitype.Selector, now time.Time) (s Selector, err error) {
+	s = Selector{in.Channel, in.Emitter, in.State, command.JobStart{Type: in.Type, Error: in.Error, Force: true}}
+	switch {
+	case in.State != "" && in.State != fsm.StateDead && in.State != fsm.StatePoison && !s.Stuck():
+		return s, fmt.Errorf("state %.64q: want dead, poison, parked or retrying", in.State)
+	case len(in.Type) > maxType:
+		return s, fmt.Errorf("type: got %d bytes, want at most %d", len(in.Type), maxType)
+	case strings.Contains(strings.TrimSuffix(in.Type, ".*"), "*"):
+		return s, fmt.Errorf("type %.64q: * is allowed only at the end and after a dot, as in order.*", in.Type)
+	case !errorPattern.MatchString(in.Error):
+		return s, fmt.Errorf("error %.64q: want a status (404), a range (4xx), transient, permanent, auth or poison", in.Error)
+	}
+	if in.Fingerprint != "" {
+		if s.Job.Fingerprint, err = delivery.ParseFingerprint(in.Fingerprint); err != nil {
+			return s, err
+		}
+	}
+	if s.Job.Since, err = parseStamp("since", in.Since, now); err != nil {
+		return s, err
+	}
+	s.Job.Until, err = parseStamp("until", in.Until, now)
+	return s, err
+}
+
+// parseStamp returns the stamp for an age or a time, and 0 only for "". Until may be ahead of now, because it usually
+// comes from an answer of another node.
+func parseStamp(field, text string, now time.Time) (int64, error) {
+	if text == "" {
+		return 0, nil
+	}
+	age, err := time.ParseDuration(text)
+	if at, timeErr := time.Parse(time.RFC3339, text); timeErr == nil {
+		age, err = now.Sub(at), nil
+	}
+	if err != nil || age < 0 && (field == "since" || age < -time.Hour) {
+		return 0, fmt.Errorf("%s %.64q: want a duration such as 2h, or a past time such as 2026-01-02T15:04:05Z", field, text)
+	}
+	return max(now.UnixNano()-int64(age), 1), nil
+}
+
+// Every selects all dead letters of a channel and an emitter. "" stands for any.
+func Every(channel, emitter string) Selector {
+	return Selector{Channel: channel, Emitter: emitter, Job: command.JobStart{Force: true}}
+}
+
+// String lists the criteria besides channel and emitter, for people.
+func (s *Selector) String() string {
+	var parts []string
+	add := func(set bool, text string) {
+		if set {
+			parts = append(parts, text)
+		}
+	}
+	add(s.State != "", "state "+s.State)
+	add(s.Job.Type != "", "type "+s.Job.Type)
+	add(s.Job.Error != "", "error "+s.Job.Error)
+	add(s.Job.Fingerprint != 0, "fingerprint "+s.Job.Fingerprint.String())
+	add(s.Job.Since > 0, "since "+apitype.Timestamp(s.Job.Since))
+	add(s.Job.Until > 0, "until "+apitype.Timestamp(s.Job.Until))
+	return strings.Join(parts, ", ")
+}
+
+// Stuck reports whether s selects pending batches instead of dead letters.
+func (s *Selector) Stuck() bool { return s.State == fsm.StateParked || s.State == fsm.StateRetrying }
+
+// FailedAt returns the stamp by which a selector judges a dead letter or a stuck batch.
+func FailedAt(d *fsm.DeadLetter) int64 { return cmp.Or(d.Stamp, d.At) }
+
+// Events returns the number of events that a dead letter or a stuck batch stands for.
+func Events(d *fsm.DeadLetter) uint64 { return uint64(max(d.StuckEvents, 1)) }
+
+// rule is a Selector that is ready for many letters.
+type rule struct{ fsm.Job }
+
+func (s *Selector) rule() *rule { return &rule{fsm.Job{JobStart: s.Job, Started: math.MaxInt64}} }
+
+// selects judges all but the type.
+func (r *rule) selects(d *fsm.DeadLetter) bool {
+	if d.StuckEvents > 0 {
+		stuck := *d
+		stuck.Stamp = FailedAt(d)
+		d = &stuck
+	}
+	return r.SelectsLetter(d)
+}
+
+// Matches returns a test for single dead letters, whose type the caller knows.
+func (s *Selector) Matches() func(d *fsm.DeadLetter, eventType string) bool {
+	r := s.rule()
+	return func(d *fsm.DeadLetter, eventType string) bool { return r.selects(d) && r.SelectsType(eventType) }
+}
+
+// Select calls visit for the selected letters after a cursor, in the cursor's order, until it returns false. The letters
+// are as in fsm.Machine.Letters. A type never selects a letter whose event is lost. ctx must have a deadline.
+func (c *Catalog) Select(ctx context.Context, s Selector, after fsm.LetterCursor, visit func(*fsm.DeadLetter) bool) error {
+	r, types := s.rule(), c.newTypeReader(ctx)
+	defer types.close()
+	seen := 0
+	for d := range c.deps.Machine.Letters(fsm.LetterQuery{Channel: s.Channel, Emitter: s.Emitter, State: s.State, After: after}) {
+		if seen++; seen%1024 == 0 {
+			if err := cores.Step(ctx); err != nil {
+				return fmt.Errorf("select dead letters: %w", err)
+			}
+		}
+		if !r.selects(d) {
+			continue
+		}
+		if s.Job.Type != "" {
+			eventType, err := types.exact(d)
+			if err != nil {
+				return fmt.Errorf("select dead letters by type: %w", err)
+			}
+			if !r.SelectsType(eventType) {
+				continue
+			}
+		}
+		if !visit(d) {
+			break
+		}
+	}
+	return nil
+}
+
+// PageQuery asks for up to Limit selected letters that follow a cursor. Newest reverses the order.
+type PageQuery struct {
+	Selector
+	After  fsm.LetterCursor
+	Limit  int
+	Newest bool
+}
+
+// Page returns the letters with their ids, and whether more follow.
+func (c *Catalog) Page(ctx context.Context, q PageQuery) (page []fsm.DeadLetter, more bool, err error) {
+	if q.Newest {
+		page, err = c.newest(ctx, q)
+	} else {
+		err = c.Select(ctx, q.Selector, q.After, func(d *fsm.DeadLetter) bool {
+			page = append(page, *d)
+			return len(page) <= q.Limit
+		})
+	}
+	page, more = page[:min(len(page), q.Limit)], len(page) > q.Limit
+	for i := range page {
+		page[i].Name()
+	}
+	return page, more, err
+}
+
+// newest returns the last letters before the cursor, in reverse. It has one more than the limit, or all.
+func (c *Catalog) newest(ctx context.Context, q PageQuery) (page []fsm.DeadLetter, err error) {
+	before := []uint64{q.After.ChannelIndex, q.After.EmitterIndex, q.After.Seq}
+	err = c.Select(ctx, q.Selector, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
+		if q.After != (fsm.LetterCursor{}) && slices.Compare([]uint64{d.ChannelIndex, d.EmitterIndex, d.Seq}, before) >= 0 {
+			return false
+		}
+		if len(page) > 2*q.Limit+1 {
+			page = slices.Delete(page, 0, len(page)-q.Limit)
+		}
+		page = append(page, *d)
+		return true
+	})
+	slices.Reverse(page)
+	return page, err
+}

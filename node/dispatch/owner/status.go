@@ -1,0 +1,62 @@
+package owner
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+
+	"penstock/emit"
+	"penstock/internal/delivery"
+)
+
+// controls has the way into each emitter that this node runs, or tries to run. It is safe for concurrent use.
+type controls struct {
+	mu sync.Mutex
+	of map[delivery.EmitterRef]control
+}
+
+// control has one of its fields set.
+type control struct {
+	run    *emit.Control
+	failed error // why the last run ended early, or could not start
+}
+
+func (c *controls) set(ref delivery.EmitterRef, to control) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of == nil {
+		c.of = map[delivery.EmitterRef]control{}
+	}
+	if c.of[ref] = to; to.run == nil && to.failed == nil {
+		delete(c.of, ref)
+	}
+}
+
+func (c *controls) all() map[delivery.EmitterRef]control {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.of)
+}
+
+// Statuses describes the emitters that this node runs, or cannot start. It is safe for concurrent use.
+func (r *Runners) Statuses(ctx context.Context) map[delivery.EmitterRef]emit.Status {
+	all := map[delivery.EmitterRef]emit.Status{}
+	for ref, c := range r.controls.all() {
+		if c.run == nil {
+			all[ref] = emit.Status{Held: "it cannot run: " + c.failed.Error()}
+		} else if s, err := c.run.Status(ctx); err == nil {
+			all[ref] = s
+		}
+	}
+	return all
+}
+
+// RetryAll is emit.Control.RetryAll for an emitter that runs on this node. It is safe for concurrent use.
+func (r *Runners) RetryAll(ctx context.Context, ref delivery.EmitterRef) (stuck int, probe bool, err error) {
+	c := r.controls.all()[ref]
+	if c.run == nil {
+		return 0, false, errors.New("the emitter does not run on " + r.deps.NodeID + " now")
+	}
+	return c.run.RetryAll(ctx)
+}

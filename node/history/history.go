@@ -1,0 +1,189 @@
+// Package history remembers how fast events came and went, for the charts of the last seven days.
+//
+// Every node takes a sample every five seconds, and adds it to four rings of frames, one for each span that a client
+// can ask for. The rings have a fixed number of frames, and a frame a fixed number of rows. They are saved now and then
+// (file.go), and never enter the log.
+//
+// All nodes see the same counts, because they come from the replicated state. Only an emitter's owner knows its times.
+// [Merge] combines the views. Where no node has watched, there is a gap.
+package history
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/internal/delivery"
+)
+
+// Span is a time that a client can ask for.
+type Span struct {
+	Name         string
+	Length, Step time.Duration
+}
+
+// Spans are in ascending order. The first step is the time between two samples.
+var Spans = [...]Span{
+	{"15m", 15 * time.Minute, 5 * time.Second},
+	{"1h", time.Hour, time.Minute},
+	{"24h", 24 * time.Hour, 15 * time.Minute},
+	{"7d", 7 * 24 * time.Hour, 2 * time.Hour},
+}
+
+// maxRows limits a frame. With the 420 frames of all rings, that is about 40 MiB. Idle channels and emitters have no row.
+const maxRows = 1024
+
+// Series names an emitter. With EmitterIndex 0 it names a channel, and the zero value names the cluster.
+type Series = delivery.EmitterRef
+
+// Figures describe a series for some time.
+type Figures struct {
+	Accepted, Delivered, Failed float32 // counts
+	Pending                     float32 // the highest
+	// Only the owners know these.
+	Oldest, P99    float32 // the highest, in seconds
+	Timed, Seconds float32 // deliveries, and the sum of their times
+}
+
+// then adds a later time of the same series.
+func (f Figures) then(g Figures) Figures {
+	pending := max(f.Pending, g.Pending)
+	f = f.plus(g)
+	f.Pending = pending
+	return f
+}
+
+// plus adds another series of the same time.
+func (f Figures) plus(g Figures) Figures {
+	f.Accepted, f.Delivered, f.Failed, f.Pending = f.Accepted+g.Accepted, f.Delivered+g.Delivered, f.Failed+g.Failed, f.Pending+g.Pending
+	return f.WithTimes(g)
+}
+
+// WithTimes adds what only the node with the view g knows.
+func (f Figures) WithTimes(g Figures) Figures {
+	f.Oldest, f.P99, f.Timed, f.Seconds = max(f.Oldest, g.Oldest), max(f.P99, g.P99), f.Timed+g.Timed, f.Seconds+g.Seconds
+	return f
+}
+
+// Rates returns the figures of so many seconds.
+func (f Figures) Rates(seconds float64) apitype.Rates {
+	r := apitype.Rates{Pending: float64(f.Pending), OldestSeconds: rounded(float64(f.Oldest)), P99Seconds: rounded(float64(f.P99))}
+	if seconds > 0 {
+		r.Accepted, r.Delivered, r.Failed = rounded(float64(f.Accepted)/seconds), rounded(float64(f.Delivered)/seconds), rounded(float64(f.Failed)/seconds)
+	}
+	if f.Timed > 0 {
+		r.MeanSeconds = rounded(float64(f.Seconds / f.Timed))
+	}
+	return r
+}
+
+// rounded hides the noise of float32.
+func rounded(x float64) float64 { return float64(int64(x*1e5+0.5)) / 1e5 }
+
+// frame has all series for one step. Only the last frame of a ring changes.
+type frame struct {
+	At      int64   // the start, in seconds since 1970 by the cluster's time
+	Watched float32 // seconds
+	Rows    map[Series]Figures
+	Cut     bool // a row has not fitted, so one that is missing may not have been idle
+}
+
+// Rings holds this node's frames. It is safe for concurrent use.
+type Rings struct {
+	mu    sync.Mutex
+	rings [len(Spans)][]*frame
+}
+
+// add records a sample of the time before at. The rows must come in a fixed order, the sums first, because the last
+// ones may not fit.
+func (r *Rings) add(at time.Time, watched time.Duration, order []Series, rows map[Series]Figures) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, span := range Spans {
+		start := at.Add(-watched / 2).Truncate(span.Step).Unix()
+		ring := slices.DeleteFunc(r.rings[i], func(f *frame) bool { return f.At <= start-int64(span.Length.Seconds()) || f.At > start })
+		if len(ring) == 0 || ring[len(ring)-1].At != start {
+			ring = append(ring, &frame{At: start, Rows: map[Series]Figures{}})
+		}
+		r.rings[i] = ring
+		ring[len(ring)-1].add(watched, order, rows)
+	}
+}
+
+func (f *frame) add(watched time.Duration, order []Series, rows map[Series]Figures) {
+	f.Watched += float32(watched.Seconds())
+	for _, s := range order {
+		have, ok := f.Rows[s]
+		switch {
+		case rows[s] == Figures{}:
+		case ok || len(f.Rows) < maxRows:
+			f.Rows[s] = have.then(rows[s])
+		default:
+			f.Cut = true
+		}
+	}
+}
+
+// Step is one node's view of a series during one step.
+type Step struct {
+	At      int64 // as in frame
+	Watched float32
+	Figures
+}
+
+// Steps returns a series over Spans[span], oldest first.
+func (r *Rings) Steps(span int, s Series) (all []Step) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range r.rings[span] {
+		if figures, ok := f.Rows[s]; ok || !f.Cut {
+			all = append(all, Step{f.At, f.Watched, figures})
+		}
+	}
+	return all
+}
+
+// recent is the time that Recent covers.
+const recent = 15 * time.Second
+
+// Recent returns all series of the last 15 seconds, and how many seconds this node has watched of them.
+func (r *Rings) Recent(now time.Time) (rows map[Series]Figures, seconds float64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	rows = map[Series]Figures{}
+	ring := r.rings[0]
+	for _, f := range ring[max(0, len(ring)-int(recent/Spans[0].Step)):] {
+		if now.Sub(time.Unix(f.At, 0)) > 2*recent {
+			continue
+		}
+		seconds += float64(f.Watched)
+		for s, figures := range f.Rows {
+			rows[s] = rows[s].then(figures)
+		}
+	}
+	return rows, seconds
+}
+
+// Merge combines the views of several nodes from a time on. The counts of a step are those of the node that has watched
+// it longest.
+func Merge(from time.Time, views ...[]Step) []apitype.Point {
+	steps := map[int64]Step{}
+	for _, step := range slices.Concat(views...) {
+		other := steps[step.At]
+		if other.Watched > step.Watched {
+			step, other = other, step
+		}
+		step.Figures = step.WithTimes(other.Figures)
+		steps[step.At] = step
+	}
+	points := []apitype.Point{}
+	for _, step := range slices.SortedFunc(maps.Values(steps), func(a, b Step) int { return cmp.Compare(a.At, b.At) }) {
+		if at := time.Unix(step.At, 0).UTC(); !at.Before(from) {
+			points = append(points, apitype.Point{At: at, Rates: step.Rates(float64(step.Watched))})
+		}
+	}
+	return points
+}

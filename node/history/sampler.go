@@ -1,0 +1,138 @@
+package history
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/loop"
+	"penstock/internal/vfs"
+)
+
+// saveEvery bounds the history that a crash takes from this node. The other nodes still have its counts.
+const saveEvery = 10 * time.Minute
+
+// Sampler fills and saves the Rings of one node. All fields are required.
+type Sampler struct {
+	Rings   *Rings
+	Machine *fsm.Machine
+	Now     func() time.Time // the cluster's time
+	// Current reports whether this node's state is up to date. Catching up would look like a burst of events.
+	Current func() bool
+	// Statuses describes the emitters that this node runs.
+	Statuses func(context.Context) map[Series]emit.Status
+	// HasRoom reports whether the log can spare the disk space for the file.
+	HasRoom func() bool
+	FS      vfs.FS
+	Path    string
+	Logger  *slog.Logger
+
+	// The previous reading. counts is nil if there is none to compare with.
+	at        time.Time
+	counts    map[Series]counts
+	latencies map[Series]emit.Latencies
+}
+
+type counts struct{ accepted, delivered, failed uint64 }
+
+// Run takes samples until ctx ends. It loads the file first, and saves it last unless that gains under a minute.
+func (s *Sampler) Run(ctx context.Context) {
+	if err := s.Rings.load(s.FS, s.Path); err != nil {
+		s.Logger.Warn("the charts begin anew", "error", err)
+	}
+	saved, failures := time.Now(), loop.Failures{Log: s.Logger, Action: "save the history of rates"}
+	saveAfter := func(d time.Duration) {
+		if time.Since(saved) >= d && s.HasRoom() {
+			saved = time.Now()
+			failures.Note(context.WithoutCancel(ctx), s.Rings.save(s.FS, s.Path))
+		}
+	}
+	// Each sample is taken at the end of its step, so that no step is left without one.
+	for step := Spans[0].Step; loop.Sleep(ctx, step-time.Duration(s.Now().UnixNano())%step); {
+		s.Sample(ctx)
+		saveAfter(saveEvery)
+	}
+	saveAfter(time.Minute)
+}
+
+// Sample adds what has happened since the last call. It is not safe for concurrent use.
+func (s *Sampler) Sample(ctx context.Context) {
+	if !s.Current() {
+		s.counts = nil
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	next := sample{
+		Sampler: s, now: s.Now(), statuses: s.Statuses(ctx), rows: map[Series]Figures{}, sums: []Series{{}},
+		newCounts: map[Series]counts{}, newLatencies: map[Series]emit.Latencies{},
+	}
+	for _, c := range s.Machine.Channels() {
+		next.addChannel(&c)
+	}
+	if watched := next.now.Sub(s.at); s.counts != nil && watched > 0 && watched < 3*Spans[0].Step {
+		s.Rings.add(next.now, watched, append(next.sums, next.emitters...), next.rows)
+	}
+	s.at, s.counts, s.latencies = next.now, next.newCounts, next.newLatencies
+}
+
+// sample is one reading, while it is taken.
+type sample struct {
+	*Sampler
+	now            time.Time
+	statuses       map[Series]emit.Status
+	rows           map[Series]Figures
+	sums, emitters []Series
+	newCounts      map[Series]counts
+	newLatencies   map[Series]emit.Latencies
+}
+
+func (s *sample) addChannel(c *fsm.ChannelInfo) {
+	ledger, ok := s.Machine.LedgerOf(c.Name)
+	if !ok {
+		return
+	}
+	channel := Series{ChannelIndex: c.Index}
+	sum := s.change(channel, counts{accepted: ledger.Accepted})
+	for _, row := range ledger.Rows {
+		if row.Removed {
+			continue
+		}
+		e := Series{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex}
+		f := s.change(e, counts{row.Accepted, row.Delivered, row.Dead + row.Poison + row.Discarded + row.Lost})
+		f.Pending = float32(row.Pending)
+		s.rows[e], s.emitters = f.WithTimes(s.times(e, row.Paused)), append(s.emitters, e)
+		f, f.Accepted = s.rows[e], 0 // an event counts once, however many emitters get it
+		sum = sum.plus(f)
+	}
+	s.rows[channel], s.rows[Series{}], s.sums = sum, s.rows[Series{}].plus(sum), append(s.sums, channel)
+}
+
+// change returns the rise of the counts. Failed falls when dead letters are replayed, which hides as many new ones.
+func (s *sample) change(of Series, now counts) Figures {
+	before := s.counts[of]
+	s.newCounts[of] = now
+	rise := func(from, to uint64) float32 { return float32(to - min(from, to)) }
+	return Figures{Accepted: rise(before.accepted, now.accepted), Delivered: rise(before.delivered, now.delivered), Failed: rise(before.failed, now.failed)}
+}
+
+func (s *sample) times(e Series, paused bool) (f Figures) {
+	status, runs := s.statuses[e]
+	if stamp, ok := s.Machine.OldestPending(e); ok && paused {
+		status.Oldest = time.Unix(0, stamp)
+	}
+	if !status.Oldest.IsZero() {
+		f.Oldest = float32(max(0, s.now.Sub(status.Oldest).Seconds()))
+	}
+	if !runs {
+		return f
+	}
+	s.newLatencies[e] = status.Latencies
+	if before, ok := s.latencies[e]; ok { // otherwise the counts include earlier times as the owner
+		l := status.Latencies.Since(before)
+		f.Timed, f.Seconds, f.P99 = float32(l.Count), float32(l.Seconds), float32(l.P99())
+	}
+	return f
+}
