@@ -124,6 +124,7 @@ var arrows = []arrow{
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/diagnose", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/history")},
 	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain", "node/diagnose", "node/history")},
+	{"node/console", []string{"client", "internal"}}, // a client of the API
 	{"node", middle},
 
 	{"cmd", with(middle, "node", "client", "deploy/helm")},

@@ -108,7 +108,7 @@ func (n *Node) run(ctx context.Context) error {
 
 // serve serves until ctx ends, the listener fails or the node is removed. It then drains the node.
 func (n *Node) serve(ctx context.Context, listener net.Listener) error {
-	server := n.server(n.api, n.api.Longest())
+	server := n.server(n.withConsole(n.api, n.clusterSecret), n.api.Longest())
 	served := make(chan error, 1)
 	n.descriptors = listen.NewDescriptors()
 	n.listener = listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))

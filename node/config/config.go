@@ -32,6 +32,7 @@ type Config struct {
 	DrainDelay spec.Duration `yaml:"drain_delay" doc:"time after SIGTERM in which the node is not ready but still accepts requests; the drain follows"`
 	Log        Log           `yaml:"log" doc:"logging to stderr"`
 	Auth       Auth          `yaml:"auth" doc:"authentication and roles (docs/operate/access.md)"`
+	Console    Console       `yaml:"console" doc:"the pages for browsers (docs/operate/console.md)"`
 	TLS        TLS           `yaml:"tls" doc:"encryption; changed files are reloaded (docs/operate/tls.md)"`
 
 	origins map[string]origin // the origin of each explicit value; nil in a Config built by hand
@@ -159,8 +160,9 @@ func Default() Config {
 			HeaderBytes: 64 * kib, Header: ms(5_000), Idle: ms(120_000), Connections: 4096, ConnectionsPerAddress: 1024,
 			AuditWindow: spec.Duration(24 * time.Hour),
 		},
-		Drain: ms(30_000),
-		Log:   Log{Level: "info", Format: "json"},
+		Drain:   ms(30_000),
+		Console: Console{Enabled: true},
+		Log:     Log{Level: "info", Format: "json"},
 	}
 }
 

@@ -62,6 +62,7 @@ func (k *checker) identity() {
 		k.bad("node.data_dir", "", "must be set: the directory that holds all of this node's state")
 	}
 	k.auth()
+	k.console()
 }
 
 func (k *checker) logging() {

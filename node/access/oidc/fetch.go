@@ -12,6 +12,7 @@ import (
 	"time"
 
 	gooidc "github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
 )
 
 const (
@@ -19,23 +20,30 @@ const (
 	maxResponseBytes = 1 << 20
 )
 
-// fetchKeys downloads the issuer's keys. It repeats the discovery and rereads the CA file each time, so that
-// both can change without a restart.
-func (c Config) fetchKeys(ctx context.Context) (*keySet, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
+// connect returns the context for some requests to the issuer. It has their time limit, and their client, where the
+// libraries look for it. It rereads the CA file each time, so that the file can change without a restart.
+func (c Config) connect(ctx context.Context) (_ context.Context, done func(), err error) {
 	roots, err := readRoots(c.CAFile)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots},
 		TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: maxResponseBytes,
 	}
-	defer transport.CloseIdleConnections()
 	client := &http.Client{Transport: strictTransport{next: transport, allowHTTP: strings.HasPrefix(c.Issuer, "http:")}}
+	ctx, cancel := context.WithTimeout(gooidc.ClientContext(ctx, client), fetchTimeout)
+	return ctx, func() { cancel(); transport.CloseIdleConnections() }, nil
+}
 
-	provider, err := gooidc.NewProvider(gooidc.ClientContext(ctx, client), c.Issuer)
+// fetchKeys downloads the issuer's keys. It repeats the discovery each time, so that their address can change.
+func (c Config) fetchKeys(ctx context.Context) (*keySet, error) {
+	ctx, done, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	provider, err := gooidc.NewProvider(ctx, c.Issuer)
 	if err != nil {
 		return nil, fmt.Errorf("discovery: %w", err)
 	}
@@ -45,7 +53,7 @@ func (c Config) fetchKeys(ctx context.Context) (*keySet, error) {
 	if err := provider.Claims(&discovered); err != nil {
 		return nil, fmt.Errorf("discovery: %w", err)
 	}
-	body, err := download(ctx, client, discovered.Keys)
+	body, err := download(ctx, oauth2.NewClient(ctx, nil), discovered.Keys)
 	if err != nil {
 		return nil, fmt.Errorf("download the key set: %w", err)
 	}

@@ -1,0 +1,36 @@
+package config
+
+import (
+	"strings"
+
+	"penstock/internal/secret"
+	"penstock/node/access/oidc"
+)
+
+// Console configures the pages for browsers (docs/operate/console.md).
+type Console struct {
+	Enabled      bool   `yaml:"enabled" doc:"serve the console at /console"`
+	URL          string `yaml:"url" sample:"# https://penstock.example/console" doc:"the console's address in browsers; turns on the login through auth.issuer"`
+	ClientSecret string `yaml:"client_secret" sample:"# ${file:/etc/penstock/oidc.secret}" doc:"of the OIDC client whose id is auth.audience; a public client has none"`
+}
+
+func (k *checker) console() {
+	c := k.Console
+	if c.ClientSecret != "" && (c.URL == "" || !secret.HasReference(c.ClientSecret)) { // the value is hidden because it may be the secret
+		k.errs = append(k.errs, &Fault{
+			Where: k.origins["console.client_secret"].where, Key: "console.client_secret", Value: "...",
+			Allowed: "want a reference, ${file:/path} or ${env:NAME}, together with console.url",
+		})
+	}
+	if c.URL == "" {
+		return
+	}
+	if err := oidc.CheckIssuer(c.URL); err != nil { // the issuer sends its codes there, so the same rules apply
+		k.bad("console.url", c.URL, err.Error())
+	} else if !strings.HasSuffix(strings.TrimSuffix(c.URL, "/"), "/console") {
+		k.bad("console.url", c.URL, "must end in /console")
+	}
+	if k.Auth.Issuer == "" {
+		k.bad("console.url", c.URL, "means nothing without auth.issuer; a login by token needs no address")
+	}
+}

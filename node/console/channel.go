@@ -1,0 +1,201 @@
+package console
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/specfile"
+	"penstock/internal/words"
+)
+
+func channelPage(name string) string { return link("channel", "name", name) }
+
+func applyCommand(channel string) string {
+	return command("channel", "apply", "-f", cmp.Or(channel, "channels")+".yaml")
+}
+
+func (v *visit) channels() error {
+	if err := v.loadStatus(maxRows); err != nil {
+		return err
+	}
+	slices.SortFunc(v.Status.Channels, func(a, b apitype.ChannelRate) int { return cmp.Compare(a.Name, b.Name) })
+	title := "No channels yet"
+	if n := v.Status.Totals.Channels; n > 0 {
+		title = words.Count(n, "channel")
+	}
+	v.Live.Every = 2 * calmly
+	return v.show("channels", title, nil)
+}
+
+const firstSpec = `channels:
+  - name: orders
+    semantics: at-least-once
+    order: none
+    emitters:
+      - name: print
+        kind: stdout
+`
+
+type channelView struct {
+	apitype.Channel
+	Emitters []apitype.Emitter
+	Sources  []apitype.Source
+	Editor   editor
+}
+
+// editor is a spec on its way from the form to the cluster.
+type editor struct {
+	Name, ETag string // both empty for a new channel
+	File       string
+	Denied     string
+	Discard    bool
+	Reason     string
+	Mistakes   []specfile.Mistake
+	Stale      bool // the channel has changed since the form was loaded
+	Preview    *apitype.ChannelPreview
+}
+
+// Seen stands for all that the preview depends on. A form applies only what its author has seen the difference of.
+func (e editor) Seen() string {
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, e.Discard, e.File)))
+}
+
+// Command returns the same from a terminal.
+func (e editor) Command() string { return applyCommand(e.Name) }
+
+// Lines says for each line of the text area whether it has a mistake. The first is line 0, which the page leaves out.
+func (e editor) Lines() []bool {
+	lines := make([]bool, min(strings.Count(e.File, "\n"), 20_000)+4)
+	for _, m := range e.Mistakes {
+		if m.Line < len(lines) {
+			lines[m.Line] = true
+		}
+	}
+	return lines
+}
+
+func (v *visit) channel() (err error) {
+	view := channelView{Editor: editor{File: firstSpec, Denied: v.Needs("admin", "")}}
+	name := v.Param("name")
+	if name == "" {
+		return v.show("edit", "A new channel", view.Editor)
+	}
+	if view.Channel, err = v.api.Channel(v.ctx, name); err != nil {
+		return err
+	}
+	emitters, err := v.api.Emitters(v.ctx, name)
+	if err != nil {
+		return err
+	}
+	if view.Sources, err = v.api.Sources(v.ctx, name); err != nil {
+		return err
+	}
+	file, err := specfile.Format(view.Spec)
+	if err != nil {
+		return err
+	}
+	view.Emitters, view.Editor.Name, view.Editor.ETag, view.Editor.File = emitters.Emitters, name, view.ETag(), string(file)
+	return v.show("channel", name, view)
+}
+
+// editChannel shows the mistakes or the difference of a spec. It applies the spec once its author has seen that.
+func (v *visit) editChannel() error {
+	if denied := v.Needs("admin", ""); denied != "" { // before the costly parser
+		return refusal(http.StatusForbidden, denied)
+	}
+	e := editor{
+		Name: v.Param("name"), ETag: v.Param("etag"), Discard: v.field("discard") != "", Reason: v.field("reason"),
+		File: visible(strings.ReplaceAll(v.field("file"), "\r\n", "\n")), // as the next page will show it
+	}
+	if (e.Name == "") != (e.ETag == "") {
+		return errNoSuchAction
+	}
+	applied, err := v.previewOrApply(&e)
+	if err != nil {
+		return err
+	}
+	if applied != nil {
+		return v.done(channelPage(applied.Name), notice{
+			Title: fmt.Sprintf("%s is now at version %d", applied.Name, applied.Version), Command: applyCommand(applied.Name),
+			Text: words.Sentence(strings.Join(applied.Warnings, ". ")),
+		})
+	}
+	return v.show("edit", e.title(), e)
+}
+
+// previewOrApply returns nil unless it has applied the spec. It then has put the reason into e.
+func (v *visit) previewOrApply(e *editor) (*apitype.Applied, error) {
+	leave, err := v.takeTurn(v.console.parsers, v.Caller.Name)
+	if err != nil {
+		return nil, err
+	}
+	name, body := e.parse()
+	leave()
+	if e.Mistakes != nil {
+		return nil, nil
+	}
+	options := client.PutOptions{Discard: e.Discard, Reason: e.Reason, IfMatch: e.ETag}
+	preview, err := v.api.PreviewChannel(v.ctx, name, body, options)
+	switch {
+	case err != nil:
+		return nil, e.note(err)
+	case e.Name == "" && preview.Version != 0:
+		e.Mistakes = specfile.Mistakes([]byte(e.File), "name: a channel of this name exists; open it to change it")
+		return nil, nil
+	case v.field("seen") != e.Seen() || preview.Refused != "":
+		e.Preview = &preview
+		return nil, nil
+	}
+	applied, err := v.api.PutChannel(v.ctx, name, body, options)
+	if err != nil {
+		return nil, e.note(err)
+	}
+	return &applied, nil
+}
+
+func (e *editor) parse() (name string, body json.RawMessage) {
+	name, body, err := specfile.ToJSON([]byte(e.File))
+	if err != nil {
+		e.Mistakes = specfile.Mistakes([]byte(e.File), err.Error())
+	} else if e.Name != "" && name != e.Name {
+		e.Mistakes = specfile.Mistakes([]byte(e.File), "name: must stay "+e.Name+", because a channel cannot be renamed")
+	}
+	return name, body
+}
+
+// note keeps the author's text on the page, whatever the node has refused. It returns only the other errors.
+func (e *editor) note(err error) error {
+	p, ok := client.AsProblem(err)
+	switch {
+	case client.ChangedMeanwhile(err):
+		e.Stale = true
+	case !ok || client.Unknown(err) || p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden:
+		return err
+	default:
+		e.Mistakes = specfile.Mistakes([]byte(e.File), cmp.Or(p.Detail, p.Title))
+	}
+	return nil
+}
+
+func (e editor) title() string {
+	switch {
+	case e.Stale:
+		return e.Name + " has changed meanwhile"
+	case e.Preview == nil:
+		return "The spec has " + words.Count(len(e.Mistakes), "mistake")
+	case e.Preview.Refused != "":
+		return "The cluster would refuse this change"
+	case !e.Preview.Changed:
+		return "This changes nothing"
+	case e.Name == "":
+		return "This creates " + e.Preview.Name
+	}
+	return words.Count(len(e.Preview.Changes), "change") + " to " + e.Name
+}

@@ -1,0 +1,208 @@
+package console
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+// measure is one curve of a chart.
+type measure struct {
+	name, tone string
+	of         func(apitype.Rates) float64
+	// sparse means that 0 is no value: without a delivery there is no time of delivery.
+	sparse bool
+}
+
+var (
+	accepted  = measure{name: "accepted", tone: "accent", of: func(r apitype.Rates) float64 { return r.Accepted }}
+	delivered = measure{name: "delivered", tone: "delivered", of: func(r apitype.Rates) float64 { return r.Delivered }}
+	failed    = measure{name: "failed for good", tone: "dead", of: func(r apitype.Rates) float64 { return r.Failed }}
+	pending   = measure{name: "pending", tone: "pending", of: func(r apitype.Rates) float64 { return r.Pending }}
+	oldest    = measure{name: "oldest pending", tone: "pending", of: func(r apitype.Rates) float64 { return r.OldestSeconds }}
+	meanTime  = measure{name: "mean", tone: "accent", of: func(r apitype.Rates) float64 { return r.MeanSeconds }, sparse: true}
+	p99Time   = measure{name: "p99", tone: "soft", of: func(r apitype.Rates) float64 { return r.P99Seconds }, sparse: true}
+)
+
+// curve has SVG paths in a box of 1000 by 100, which the page stretches.
+type curve struct{ Name, Tone, Line, Area string }
+
+func (m measure) highest(h apitype.History) (top float64) {
+	for _, p := range h.Points {
+		top = max(top, m.of(p.Rates))
+	}
+	return top
+}
+
+// span returns the times at the edges of a chart. They are those of the points, so a young cluster fills its charts.
+func span(h apitype.History) (from time.Time, length time.Duration) {
+	from = h.Points[0].At
+	return from, max(h.To.Sub(from)-2*time.Duration(h.Step), h.Points[len(h.Points)-1].At.Sub(from), time.Duration(h.Step))
+}
+
+// curve draws the values from 0 to top. A step without a point stays empty.
+func (m measure) curve(h apitype.History, top float64) curve {
+	var line, area strings.Builder
+	for _, run := range m.runs(h) {
+		from, length := span(h)
+		x := func(p apitype.Point) float64 { return 1000 * float64(p.At.Sub(from)) / float64(length) }
+		var points strings.Builder
+		for _, p := range run {
+			fmt.Fprintf(&points, " %.0f,%.0f", x(p), 100-100*m.of(p.Rates)/top)
+		}
+		fmt.Fprintf(&line, "M%sh0", points.String()) // h0 makes a lone point a dot
+		fmt.Fprintf(&area, "M%.0f,100%sV100z", x(run[0]), points.String())
+	}
+	return curve{m.name, m.tone, line.String(), area.String()}
+}
+
+// runs divides the points at each gap.
+func (m measure) runs(h apitype.History) (runs [][]apitype.Point) {
+	var last time.Time
+	for _, p := range h.Points {
+		if m.sparse && m.of(p.Rates) == 0 {
+			continue
+		}
+		if len(runs) == 0 || p.At.Sub(last) > time.Duration(h.Step) {
+			runs = append(runs, nil)
+		}
+		runs[len(runs)-1], last = append(runs[len(runs)-1], p), p.At
+	}
+	return runs
+}
+
+// stat is a figure with a small curve of its history.
+type stat struct {
+	Title, Value, Unit string
+	Curve              curve
+}
+
+func (m measure) stat(h apitype.History, title, value, unit string) stat {
+	return stat{title, value, unit, m.curve(h, max(m.highest(h)*1.15, math.SmallestNonzeroFloat32))}
+}
+
+// stats returns the four figures of a cluster or a channel. waiter names the emitter with the oldest pending event.
+func stats(now apitype.Rates, h apitype.History, waiter string) []stat {
+	return []stat{
+		accepted.stat(h, "Accepted", words.Rate(now.Accepted), "events/s"),
+		delivered.stat(h, "Delivered", words.Rate(now.Delivered), "per second"),
+		timeStat(now, h), oldestStat(now, h, waiter),
+	}
+}
+
+func timeStat(now apitype.Rates, h apitype.History) stat {
+	if now.MeanSeconds == 0 {
+		return meanTime.stat(h, "Accepted to delivered", "–", "no recent delivery")
+	}
+	return meanTime.stat(h, "Accepted to delivered", brief(now.MeanSeconds), "mean · p99 "+brief(now.P99Seconds))
+}
+
+func oldestStat(now apitype.Rates, h apitype.History, waiter string) stat {
+	if now.OldestSeconds == 0 {
+		return oldest.stat(h, "Oldest pending", "–", "nothing waits")
+	}
+	return oldest.stat(h, "Oldest pending", brief(now.OldestSeconds), waiter)
+}
+
+type chart struct {
+	Title  string
+	Curves []curve
+	Levels []tick // At is in pixels from the top
+	Times  []tick // At is in percent from the left
+	Silent []string
+}
+
+type tick struct {
+	At    int
+	Label string
+}
+
+// newChart has no Levels if there is nothing to draw. label writes a value of the vertical axis.
+func newChart(title string, h apitype.History, label func(float64) string, measures ...measure) chart {
+	c, highest := chart{Title: title, Silent: h.Silent}, 0.0
+	for _, m := range measures {
+		highest = max(highest, m.highest(h))
+	}
+	if len(h.Points) == 0 || highest == 0 && measures[0].sparse {
+		return c
+	}
+	step := roundUp(highest / 3)
+	for i := range 4 {
+		c.Levels = append(c.Levels, tick{130 - 40*i, label(float64(i) * step)})
+	}
+	for _, m := range measures {
+		c.Curves = append(c.Curves, m.curve(h, 3*step))
+	}
+	from, length := span(h)
+	layout := "15:04"
+	if length < 10*time.Minute {
+		layout = time.TimeOnly
+	} else if length > 24*time.Hour {
+		layout = "Mon 15:04"
+	}
+	for i := range 4 {
+		c.Times = append(c.Times, tick{100 * i / 3, from.Add(length * time.Duration(i) / 3).UTC().Format(layout)})
+	}
+	return c
+}
+
+// roundUp returns the next of 1, 2, 5, 10, 20 and so on, also below 1.
+func roundUp(value float64) float64 {
+	if value <= 0 {
+		return 1
+	}
+	power := math.Pow(10, math.Floor(math.Log10(value)))
+	for _, factor := range []float64{1, 2, 5} {
+		if value <= factor*power {
+			return factor * power
+		}
+	}
+	return 10 * power
+}
+
+// segment is one part of a bar that is 100 wide.
+type segment struct {
+	Tone     string
+	X, Width float64
+	count    uint64
+}
+
+// bar gives even a single event a visible part. The rest up to total stays empty.
+func bar(total uint64, parts ...segment) []segment {
+	parts = slices.DeleteFunc(parts, func(s segment) bool { return s.count == 0 })
+	const least = 1.5
+	x, shared := 0.0, 100-least*float64(len(parts))
+	for i := range parts {
+		width := least + shared*float64(parts[i].count)/float64(max(total, 1))
+		parts[i].X, parts[i].Width, x = math.Round(x*10)/10, math.Ceil(width*10)/10, x+width
+	}
+	return parts
+}
+
+func part(tone string, count uint64) segment { return segment{Tone: tone, count: count} }
+
+func ledgerBar(r apitype.LedgerRow) []segment {
+	return bar(r.Sum(), part("delivered", r.Delivered), part("filtered", r.Filtered+r.Discarded), part("pending", r.Pending-min(r.Parked, r.Pending)),
+		part("warn", r.Parked), part("dead", r.Dead+r.Lost), part("poison", r.Poison))
+}
+
+func jobBar(j apitype.Job) []segment {
+	return bar(j.Total, part("delivered", j.Delivered), part("filtered", j.Skipped+j.Gone), part("dead", j.Failed))
+}
+
+// hourBars returns two SVG paths, 150 by 26: the steps with failures, and those without.
+func hourBars(counts []uint32) (paths [2]string) {
+	for i, n := range counts {
+		if n == 0 {
+			paths[1] += fmt.Sprintf("M%d 26v-1h3.5v1z", 5*i)
+		} else {
+			paths[0] += fmt.Sprintf("M%d 26v-%dh3.5V26z", 5*i, 3+22*uint64(n)/uint64(slices.Max(counts)))
+		}
+	}
+	return paths
+}

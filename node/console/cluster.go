@@ -1,0 +1,174 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+type clusterView struct {
+	apitype.Cluster
+	Quorum  quorum
+	Nodes   []member
+	Joiners []joiner
+	Chart   chart
+	Backup  action
+	Changes []apitype.AuditRecord
+}
+
+type member struct {
+	apitype.Member
+	Node    apitype.Node
+	Actions []action
+}
+
+type joiner struct {
+	apitype.Outsider
+	Join action
+}
+
+// quorum counts the voters, and those of them that the answering node reaches.
+type quorum struct{ Voters, Reachable int }
+
+func quorumOf(members []apitype.Member, without string) (q quorum) {
+	for _, m := range members {
+		if m.Suffrage == "voter" && m.ID != without {
+			if q.Voters++; m.Reachable {
+				q.Reachable++
+			}
+		}
+	}
+	return q
+}
+
+// Majority returns the number of voters that a commit needs.
+func (q quorum) Majority() int { return q.Voters/2 + 1 }
+
+func (q quorum) spare() int { return q.Reachable - q.Majority() }
+
+// String completes a sentence that begins with "The cluster".
+func (q quorum) String() string {
+	switch {
+	case q.spare() < 0:
+		return "has no majority"
+	case q.spare() == 0:
+		return "cannot lose a node"
+	}
+	return "can lose " + words.Count(q.spare(), "node")
+}
+
+func (v *visit) cluster() (err error) {
+	var view clusterView
+	if view.Cluster, err = v.api.Cluster(v.ctx); err != nil {
+		return err
+	}
+	h, err := v.api.History(v.ctx, "", "", v.timeRange())
+	if err = cmp.Or(err, v.loadStatus(0)); err != nil {
+		return err
+	}
+	view.Quorum, view.Chart = quorumOf(view.Members, ""), newChart("Accepted to delivered", h, brief, meanTime, p99Time)
+	for _, m := range view.Members {
+		view.Nodes = append(view.Nodes, v.member(m, view.Members))
+	}
+	for _, o := range view.Known {
+		view.Joiners = append(view.Joiners, joiner{o, v.memberAction("join", "Join "+o.ID, o.ID)})
+	}
+	view.Backup = action{
+		Label: "Take a backup…", Confirm: "Download the backup", URL: "backup", Reason: true, Command: command("backup"),
+		Help:   "The file has every payload and every spec. Check it with: penstock backup verify FILE",
+		Denied: cmp.Or(v.Needs("admin", ""), v.Needs("consumer", "")),
+	}
+	if view.Changes, err = v.recentChanges(view.Cluster); err != nil {
+		return err
+	}
+	v.Live.Every = calmly
+	return v.show("cluster", "The cluster "+view.Quorum.String(), view)
+}
+
+// recentChanges returns none without a lease. The page must not wait for a leader, because it matters most without one.
+func (v *visit) recentChanges(c apitype.Cluster) ([]apitype.AuditRecord, error) {
+	if !c.Lease || !v.MayAudit() {
+		return nil, nil
+	}
+	page, err := v.api.AuditPage(v.ctx, client.AuditOptions{Action: "cluster.*", Newest: true, Limit: 5})
+	return page.Records, err
+}
+
+func (v *visit) member(m apitype.Member, all []apitype.Member) member {
+	out := member{Member: m}
+	if at := slices.IndexFunc(v.Status.Nodes, func(n apitype.Node) bool { return n.ID == m.ID }); at >= 0 {
+		out.Node = v.Status.Nodes[at]
+	}
+	switch {
+	case m.Suffrage != "voter":
+		out.Actions = append(out.Actions, v.memberAction("promote", "Give it a vote", m.ID))
+	case !m.Leader && m.Reachable:
+		out.Actions = append(out.Actions, v.memberAction("transfer", "Make it the leader", m.ID))
+	}
+	if len(all) > 1 {
+		out.Actions = append(out.Actions, v.removal(m, quorumOf(all, m.ID)))
+	}
+	return out
+}
+
+func (v *visit) memberAction(verb, label, id string) action {
+	return action{Label: label, URL: link("cluster", "do", verb, "id", id), Command: command("cluster", verb, id), Denied: v.Needs("admin", "")}
+}
+
+// removal says what the cluster would be without the member.
+func (v *visit) removal(m apitype.Member, after quorum) action {
+	a := v.memberAction("remove", "Remove…", m.ID)
+	a.Class, a.Confirm, a.Reason = "dead", "Remove "+m.ID, true
+	a.Help = fmt.Sprintf("Without %s the cluster has %s and needs %d for a majority. It then %s.",
+		m.ID, words.Count(after.Voters, "voter"), after.Majority(), after)
+	switch {
+	case m.Suffrage != "voter":
+		a.Help = m.ID + " has no vote, so the quorum stays as it is."
+	case after.spare() < 0:
+		a.Denied = cmp.Or(a.Denied, "Without "+m.ID+" the cluster would have no majority.")
+	case after.spare() == 0:
+		a.Force, a.Command = "I accept that one more failure stops the cluster", a.Command+" --force"
+	}
+	return a
+}
+
+func (v *visit) changeMember() (err error) {
+	verb, id := v.Param("do"), v.Param("id")
+	n := notice{Command: command("cluster", verb, id)}
+	switch verb {
+	case "transfer":
+		n.Title, err = "Leadership has moved to "+id, v.api.Transfer(v.ctx, id)
+	case "join":
+		n.Title, n.Text, err = id+" has joined", "It has no vote yet. Give it one when it has caught up.", v.api.SetMember(v.ctx, id, "nonvoter")
+	case "promote":
+		n.Title, err = id+" is a voter", v.api.SetMember(v.ctx, id, "voter")
+	case "remove":
+		n.Title, n.Text = id+" is removed", "Its machine still has the gossip key, its certificate and the events. Erase its disk."
+		err = v.api.RemoveMember(v.ctx, id, client.MemberOptions{Force: v.field("force") != "", Reason: v.field("reason")})
+	default:
+		err = errNoSuchAction
+	}
+	if err != nil {
+		return err
+	}
+	return v.done("cluster", n)
+}
+
+func (v *visit) backup() error {
+	_, err := v.download("penstock-"+time.Now().UTC().Format("20060102T150405Z")+".backup", func(w io.Writer) error {
+		stream, err := v.api.Backup(v.ctx, v.field("reason"))
+		if err != nil {
+			return err
+		}
+		defer stream.Close()
+		_, err = io.Copy(w, stream)
+		return err
+	})
+	return err
+}

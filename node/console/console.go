@@ -1,0 +1,185 @@
+// Package console serves the pages under /console (docs/operate/console.md).
+//
+// The console is a client of the API. It calls the API's handler in this process, with the credential, the address and
+// the Host of the browser (transport.go). So it has no right of its own, and cannot pass by a role, a quota or the audit
+// trail. It keeps nothing about a user: the session is a sealed cookie with the user's token (cookie.go).
+//
+// All pages lie directly in /console/ and take their subject from the query. So every link, redirect and cookie is
+// relative, and works under any prefix of a proxy. A GET changes nothing.
+//
+// Payloads, ids, types and answers are hostile. html/template escapes markup, and render makes every hidden character of
+// a finished page visible, so no template can forget it.
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"penstock/internal/cores"
+)
+
+// Config connects a console to its node.
+type Config struct {
+	NodeID string
+	// API serves the routes under /v1. It also gets every request that is not for the console.
+	API http.Handler
+	// Secret returns bytes that all nodes of the cluster share, or false while this node does not know them.
+	Secret func() ([]byte, bool)
+	// Issuer is nil without a login through OIDC. URL is then unused. Otherwise it is the console's address in browsers,
+	// with a slash at its end.
+	Issuer Issuer
+	URL    string
+	Logger *slog.Logger
+}
+
+// Console is the handler of a node's HTTP port. It is safe for concurrent use.
+type Console struct {
+	cfg     Config
+	origins *http.CrossOriginProtection
+	visits  *cores.Slots // requests of known callers, each of which may hold a page in memory
+	logins  *cores.Slots // requests to the issuer, which anyone can cause
+	parsers *cores.Slots // of YAML, which can take much memory
+
+	failedLogins rate.Sometimes // limits their lines in the log
+}
+
+// New returns a console. It starts no goroutine that outlives a request.
+func New(cfg Config) *Console {
+	return &Console{
+		cfg: cfg, origins: http.NewCrossOriginProtection(),
+		visits: cores.NewSlots(32, 8), logins: cores.NewSlots(4, 1), parsers: cores.NewSlots(1, 1),
+		failedLogins: rate.Sometimes{Interval: time.Second},
+	}
+}
+
+// handler answers a request, or returns an error and writes nothing.
+type handler func(*visit) error
+
+// route returns the handler of a method and a name below /console/, or nil.
+func route(pattern string) handler {
+	if h := publicRoutes[pattern]; h != nil {
+		return h
+	}
+	if h := routes[pattern]; h != nil {
+		return func(v *visit) error { return v.signedIn(h) }
+	}
+	return nil
+}
+
+var publicRoutes = map[string]handler{
+	"GET login": (*visit).loginPage, "POST login": (*visit).login, "POST logout": (*visit).logout,
+	"GET sso": (*visit).beginSSO, "GET callback": (*visit).endSSO,
+	"GET console.css": (*visit).staticFile, "GET console.js": (*visit).staticFile, "GET icon.svg": (*visit).staticFile,
+}
+
+var routes = map[string]handler{
+	"GET ": (*visit).overview,
+
+	"GET find": (*visit).find, "GET events": (*visit).events, "GET event": (*visit).event, "POST send": (*visit).send,
+
+	"GET channels": (*visit).channels, "GET channel": (*visit).channel, "POST channel": (*visit).editChannel,
+
+	"GET emitters": (*visit).emitters, "GET emitter": (*visit).emitter, "POST emitter": (*visit).controlEmitter,
+	"GET source": (*visit).source, "POST source": (*visit).controlSource,
+
+	"GET dead-letters": (*visit).deadLetters, "POST try": (*visit).tryOne, "POST replay": (*visit).replay,
+	"POST discard": (*visit).discard, "POST export": (*visit).export,
+
+	"GET jobs": (*visit).jobs, "GET job": (*visit).job, "POST job": (*visit).controlJob,
+
+	"GET cluster": (*visit).cluster, "POST cluster": (*visit).changeMember, "POST backup": (*visit).backup,
+
+	"GET audit": (*visit).audit,
+}
+
+// ServeHTTP serves / and all below /console, and passes other requests to the API.
+func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name, ours := strings.CutPrefix(r.URL.Path, "/console/")
+	switch {
+	case r.Method == http.MethodGet && (r.URL.Path == "/" || r.URL.Path == "/console"):
+		redirect(w, "console/")
+	case !ours:
+		c.cfg.API.ServeHTTP(w, r)
+	case strings.Contains(name, "/"): // the relative links of a page would lead nowhere
+		protect(w.Header())
+		http.NotFound(w, r)
+	default:
+		protect(w.Header())
+		v := &visit{console: c, w: w, r: r, ctx: r.Context(), name: name, query: r.URL.Query(), NodeID: c.cfg.NodeID}
+		if err := v.serve(); err != nil {
+			v.fail(err)
+		}
+	}
+}
+
+func (v *visit) serve() error {
+	if v.console.origins.Check(v.r) != nil || embedded(v.r) {
+		return refusal(http.StatusForbidden, "This request came from another site, so the console has ignored it.")
+	}
+	h := route(strings.Replace(v.r.Method, http.MethodHead, http.MethodGet, 1) + " " + v.name)
+	if h == nil {
+		return refusal(http.StatusNotFound, "The console has no page at this address.")
+	}
+	return h(v)
+}
+
+// embedded reports whether a page of another site loads this address as a part of itself. It could not read the answer,
+// but could time a search. A link from another site is allowed.
+func embedded(r *http.Request) bool {
+	site := r.Header.Get("Sec-Fetch-Site")
+	return (site == "cross-site" || site == "same-site") && r.Header.Get("Sec-Fetch-Dest") != "document"
+}
+
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+func protect(h http.Header) {
+	h.Set("Content-Security-Policy", policy)
+	h.Set("X-Frame-Options", "DENY")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+}
+
+// redirect keeps the address relative. http.Redirect would resolve it, without the prefix of a proxy.
+func redirect(w http.ResponseWriter, to string) {
+	w.Header().Set("Location", cmp.Or(to, "./"))
+	w.WriteHeader(http.StatusSeeOther)
+}
+
+//go:embed pages static
+var files embed.FS
+
+// staticVersion is part of the address of each static file, so that browsers may keep the files for good.
+var staticVersion = sync.OnceValue(func() string {
+	sum := sha256.New()
+	entries, _ := files.ReadDir("static") // embedded files cannot fail
+	for _, entry := range entries {
+		content, _ := files.ReadFile("static/" + entry.Name())
+		sum.Write(content)
+	}
+	return fmt.Sprintf("%.6x", sum.Sum(nil))
+})
+
+func (v *visit) staticFile() error {
+	content, err := files.ReadFile("static/" + v.name)
+	if err != nil {
+		return err
+	}
+	if v.Param("v") == staticVersion() { // during an upgrade, a page of another node may ask for another version
+		v.w.Header().Set("Cache-Control", "max-age=31536000, immutable")
+	}
+	v.r.Header.Del("Range") // many small ranges would cost more than a stranger pays
+	http.ServeContent(v.w, v.r, v.name, time.Time{}, bytes.NewReader(content))
+	return nil
+}

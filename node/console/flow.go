@@ -1,0 +1,112 @@
+package console
+
+import (
+	"fmt"
+
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+// flow is the picture of channels, the log and emitters. It is 1130 wide. The template has the fixed coordinates.
+type flow struct {
+	Height, BoxY, BoxHeight int
+	In, Out                 []ribbon
+	Nodes                   []flowNode
+}
+
+type ribbon struct {
+	Name, Note string
+	Tone       string
+	Path       string
+	Y, Width   int // of its outer end; a Width of 0 is a dotted line
+	rate       float64
+}
+
+// Top returns the upper edge of the ribbon's outer end, and Thick the height of that end.
+func (r ribbon) Top() int   { return r.Y - r.Thick()/2 }
+func (r ribbon) Thick() int { return max(r.Width, 6) }
+
+type flowNode struct {
+	apitype.Node
+	Y int
+}
+
+const (
+	flowRow    = 48
+	nodeRow    = 36
+	widestFlow = 40
+)
+
+func (v *visit) flow() flow {
+	var f flow
+	for _, c := range v.Status.Channels {
+		f.In = append(f.In, ribbon{Name: c.Name, Note: words.Rate(c.Recent.Accepted) + "/s · " + inputOf(c), Tone: "accent", rate: c.Recent.Accepted})
+	}
+	for _, e := range v.Status.Emitters {
+		f.Out = append(f.Out, ribbon{Name: e.Channel + " / " + e.Name, Note: v.noteOn(e), Tone: tone(e.State), rate: e.Recent.Delivered})
+	}
+	f.BoxHeight = 44 + nodeRow*len(v.Status.Nodes)
+	f.Height = max(f.BoxHeight+32, flowRow*max(len(f.In), len(f.Out))+8)
+	f.BoxY = (f.Height - f.BoxHeight) / 2
+	for i, n := range v.Status.Nodes {
+		f.Nodes = append(f.Nodes, flowNode{n, f.BoxY + 36 + nodeRow*i})
+	}
+	perRate := min(f.scale(f.In), f.scale(f.Out))
+	f.place(f.In, perRate, 196, 420)
+	f.place(f.Out, perRate, 860, 660)
+	return f
+}
+
+// scale returns the width for one event a second at which each ribbon fits its row, and all fit the box.
+func (f flow) scale(side []ribbon) float64 {
+	sum, highest := 1e-9, 1e-9
+	for _, r := range side {
+		sum, highest = sum+r.rate, max(highest, r.rate)
+	}
+	return min(widestFlow/highest, float64(f.BoxHeight-20-5*len(side))/sum)
+}
+
+// place spreads the outer ends over the height, and stacks the inner ends at the box.
+func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
+	const gap = 3
+	stacked := 0
+	for i := range side {
+		if side[i].rate > 0 {
+			side[i].Width = max(2, int(side[i].rate*perRate))
+		}
+		stacked += side[i].Width + gap
+	}
+	y, middle := (f.Height-stacked)/2, (outerX+innerX)/2
+	for i := range side {
+		r := &side[i]
+		r.Y = f.Height * (2*i + 1) / (2 * len(side))
+		r.Path = fmt.Sprintf("M%d %dC%d %[2]d %[3]d %d %d %[4]d", outerX, r.Y, middle, y+(r.Width+gap)/2, innerX)
+		y += r.Width + gap
+	}
+}
+
+func inputOf(c apitype.ChannelRate) string {
+	switch {
+	case c.Sources > 0:
+		return words.Count(c.Sources, "source")
+	case c.Inbound:
+		return "signed webhooks"
+	}
+	return "HTTP"
+}
+
+// noteOn says in a few words how an emitter fares.
+func (v *visit) noteOn(e apitype.Emitter) string {
+	rate := words.Rate(e.Recent.Delivered) + "/s"
+	switch {
+	case e.State == apitype.EmitterOK && e.Recent.P99Seconds > 0:
+		return rate + " · p99 " + brief(e.Recent.P99Seconds)
+	case e.State == apitype.EmitterOK:
+		return rate
+	case e.State == apitype.EmitterFailing && e.Recent.Failed > 0:
+		return rate + " · " + words.Rate(e.Recent.Failed) + "/s fail"
+	case e.Since.IsZero():
+		return e.State + " · " + words.Number(e.Ledger.Pending) + " waiting"
+	}
+	return e.State + " for " + words.Duration(v.Status.At.Sub(e.Since)) + " · " + words.Number(e.Ledger.Pending) + " waiting"
+}

@@ -1,0 +1,166 @@
+package console
+
+import (
+	"fmt"
+	"html/template"
+	"regexp"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+var functions = template.FuncMap{
+	"link": link, "command": command, "static": func(name string) string { return link(name, "v", staticVersion()) },
+	"number": words.Number[uint64], "count": words.Count[uint64], "rate": words.Rate, "bytes": words.Bytes,
+	"seconds": words.Seconds, "sentence": words.Sentence, "capital": capital, "shorten": shorten, "join": strings.Join,
+	"brief": brief, "tone": tone, "ledgerBar": ledgerBar, "jobBar": jobBar, "hourBars": hourBars,
+	"time": parseTime, "list": func(items ...any) []any { return items },
+	"unsigned": func(n int) uint64 { return uint64(n) },
+}
+
+// tone returns the CSS class of a state. A state has the same colour on every page.
+func tone(state string) string {
+	switch state {
+	case "delivered", apitype.EmitterOK, apitype.NodeReady, "done", "success":
+		return "delivered"
+	case "pending", "retrying", "running", "starting", "waiting":
+		return "pending"
+	case "dead", "lost", apitype.EmitterDown, apitype.EmitterHeld, apitype.NodeSilent, apitype.Critical, "aborted", "failure":
+		return "dead"
+	case "poison":
+		return "poison"
+	case apitype.EmitterParked, apitype.EmitterFailing, apitype.EmitterSlowed, apitype.EmitterPaused, apitype.EmitterUnknown,
+		apitype.NodeNotReady, apitype.Warning, "rejected", "timeout":
+		return "warn"
+	}
+	return "soft"
+}
+
+// hidden reports whether a character has no shape, or changes how its neighbours look.
+func hidden(r rune) bool {
+	if r < 0x7f {
+		return r < ' ' && r != '\n' && r != '\t'
+	}
+	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
+}
+
+// visible writes each hidden character as an escape, such as \u202e. In a quoted string of YAML that means the same.
+func visible(text string) string {
+	if !strings.ContainsFunc(text, hidden) {
+		return text
+	}
+	var out strings.Builder
+	for _, r := range text {
+		switch {
+		case !hidden(r):
+			out.WriteRune(r)
+		case r > 0xffff:
+			fmt.Fprintf(&out, `\U%08x`, r)
+		default:
+			fmt.Fprintf(&out, `\u%04x`, r)
+		}
+	}
+	return out.String()
+}
+
+// command returns a line for a shell. It leaves out a flag whose value is empty, together with that value.
+func command(args ...string) string {
+	line := "penstock"
+	for i := 0; i < len(args); i++ {
+		if i+1 < len(args) && args[i+1] == "" {
+			i++
+			continue
+		}
+		line += " " + shellWord(args[i])
+	}
+	return line
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:,+@-]+$`)
+
+// shellWord quotes a value, so that a shell passes on exactly its bytes.
+func shellWord(value string) string {
+	if plainWord.MatchString(value) {
+		return value
+	}
+	if !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || hidden(r) }) {
+		return "'" + strings.ReplaceAll(value, "'", `'\''`) + "'"
+	}
+	var out strings.Builder
+	for _, b := range []byte(value) {
+		if b < ' ' || b > '~' || b == '\'' || b == '\\' || b == '!' {
+			fmt.Fprintf(&out, `\x%02x`, b)
+		} else {
+			out.WriteByte(b)
+		}
+	}
+	return "$'" + out.String() + "'"
+}
+
+// shorten cuts a text after at most that many bytes, and marks the cut.
+func shorten(text string, most int) string {
+	if len(text) <= most {
+		return text
+	}
+	return strings.ToValidUTF8(text[:most], "") + "…"
+}
+
+func capital(text string) string {
+	first, size := utf8.DecodeRuneInString(text)
+	if size == 0 {
+		return ""
+	}
+	return string(unicode.ToUpper(first)) + text[size:]
+}
+
+// brief writes seconds with a short unit, for figures and axes: "18 ms", "1.2 s", "14 min".
+func brief(seconds float64) string {
+	switch {
+	case seconds <= 0:
+		return "0 s"
+	case seconds < 1:
+		return words.Rate(seconds*1000) + " ms"
+	case seconds < 120:
+		return words.Rate(seconds) + " s"
+	case seconds < 2*3600:
+		return words.Rate(seconds/60) + " min"
+	case seconds < 48*3600:
+		return words.Rate(seconds/3600) + " h"
+	}
+	return words.Rate(seconds/86400) + " days"
+}
+
+// parseTime returns the zero time for a text that the API has left empty.
+func parseTime(text string) time.Time {
+	t, _ := time.Parse(time.RFC3339Nano, text)
+	return t
+}
+
+// Ago says how far a time is from the cluster's time: "14 minutes ago", "in 12 seconds".
+func (v *visit) Ago(t time.Time) string {
+	switch d := v.Status.At.Sub(t); {
+	case t.IsZero():
+		return "–"
+	case d.Abs() < time.Second:
+		return "now"
+	case d < 0:
+		return "in " + words.Duration(-d)
+	default:
+		return words.Duration(d) + " ago"
+	}
+}
+
+// Clock writes a time in UTC, with its date unless that is today.
+func (v *visit) Clock(t time.Time) string {
+	switch t = t.UTC(); {
+	case t.IsZero():
+		return "–"
+	case t.Format(time.DateOnly) == v.Status.At.UTC().Format(time.DateOnly):
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format(time.DateTime)
+}

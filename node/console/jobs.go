@@ -1,0 +1,76 @@
+package console
+
+import (
+	"slices"
+
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+func (v *visit) jobs() error {
+	jobs, err := v.api.Jobs(v.ctx)
+	if err != nil {
+		return err
+	}
+	differs := func(name, value string) bool { return v.Param(name) != "" && v.Param(name) != value }
+	jobs = slices.DeleteFunc(jobs, func(j apitype.Job) bool {
+		return differs("state", j.State) || differs("channel", j.Channel) || differs("emitter", j.Emitter) || differs("actor", j.Actor)
+	})
+	title, running := "No jobs", 0
+	for _, j := range jobs {
+		if j.State == "running" {
+			running++
+		}
+	}
+	if len(jobs) > 0 {
+		title = words.Count(len(jobs), "job") + ", " + words.Number(running) + " running"
+	}
+	v.Live.Every = calmly
+	return v.show("jobs", title, jobs)
+}
+
+type jobView struct {
+	apitype.Job
+	Actions []action
+}
+
+func (v *visit) job() error {
+	j, err := v.api.Job(v.ctx, v.Param("id"))
+	if err != nil {
+		return err
+	}
+	view := jobView{Job: j}
+	if j.State == "running" || j.State == "paused" {
+		view.Actions = []action{v.jobAction(pauseVerb(j.State == "paused"), j.ID), v.jobAction("cancel", j.ID)}
+		v.Live.Every = quickly
+	}
+	title := "The replay is " + j.State + ": " + words.Number(j.Delivered) + " delivered"
+	if j.Failed > 0 {
+		title += ", " + words.Number(j.Failed) + " failed again"
+	}
+	return v.show("job", title, view)
+}
+
+var jobActions = map[string]action{
+	"pause":  {Label: "Pause", Help: "Stops after the running attempts."},
+	"resume": {Label: "Resume", Help: "Goes on where the job has stopped.", Class: "primary"},
+	"cancel": {Label: "Cancel", Help: "Ends the job. The events that it has not sent stay as they are.", Class: "dead"},
+}
+
+func (v *visit) jobAction(verb, id string) action {
+	a := jobActions[verb]
+	a.URL, a.Command, a.Denied = link("job", "id", id, "do", verb), command("job", verb, id), v.Needs("operator", "")
+	return a
+}
+
+func (v *visit) controlJob() error {
+	verb, id := v.Param("do"), v.Param("id")
+	if _, ok := jobActions[verb]; !ok {
+		return errNoSuchAction
+	}
+	state, err := v.api.ControlJob(v.ctx, id, verb, "")
+	if err != nil {
+		return err
+	}
+	return v.done(link("job", "id", id), notice{Title: "The job is " + state, Command: command("job", verb, id)})
+}

@@ -1,0 +1,265 @@
+package console
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+const (
+	maxGroups   = 50
+	lettersPage = 10
+	// discardFor is how long one click goes on discarding.
+	discardFor = 20 * time.Second
+)
+
+// selector reads the fields that selectorPairs writes.
+func (v *visit) selector() apitype.Selector {
+	return apitype.Selector{
+		Channel: v.Param("channel"), Emitter: v.Param("emitter"), State: v.Param("state"), Type: v.Param("type"),
+		Error: v.Param("error"), Fingerprint: v.Param("fingerprint"), Since: v.Param("since"), Until: v.Param("until"),
+	}
+}
+
+func selectorPairs(s apitype.Selector) []string {
+	return []string{
+		"channel", s.Channel, "emitter", s.Emitter, "state", s.State, "type", s.Type,
+		"error", s.Error, "fingerprint", s.Fingerprint, "since", s.Since, "until", s.Until,
+	}
+}
+
+func dlqCommand(verb string, s apitype.Selector, more ...string) string {
+	args := []string{"dlq", verb}
+	for pair := range slices.Chunk(selectorPairs(s), 2) {
+		args = append(args, "--"+pair[0], pair[1])
+	}
+	return command(append(args, more...)...)
+}
+
+type lettersView struct {
+	apitype.Groups
+	Rows     []groupRow
+	Filtered bool
+	Chosen   *chosenGroup
+}
+
+type groupRow struct {
+	apitype.Group
+	ID     string
+	Chosen bool
+}
+
+// Label is the shortest name of the group's cause.
+func (g groupRow) Label() string {
+	if g.Status != 0 {
+		return strconv.Itoa(g.Status)
+	}
+	return cmp.Or(g.Class, "other")
+}
+
+// chosenGroup is a group with its actions. They all end at the time of its last failure, so Count cannot grow.
+type chosenGroup struct {
+	groupRow
+	Count                       uint64 // above Events if the selector also matches other groups
+	Letters                     apitype.DeadLetterPage
+	Replay, Try, Discard, Retry action
+	Export                      action
+}
+
+func (v *visit) deadLetters() error {
+	groups, err := v.api.Groups(v.ctx, v.selector())
+	if err != nil {
+		return err
+	}
+	view := lettersView{Groups: groups, Filtered: v.selector() != apitype.Selector{}}
+	for _, g := range groups.Groups {
+		id := sha256.Sum256(fmt.Appendf(nil, "%q", []string{g.Channel, g.Emitter, g.State, g.Type, g.Fingerprint}))
+		view.Rows = append(view.Rows, groupRow{Group: g, ID: fmt.Sprintf("%.8x", id)})
+	}
+	v.Live.Every = calmly
+	at := slices.IndexFunc(view.Rows, func(g groupRow) bool { return g.ID == v.Param("group") })
+	if v.Param("group") == "" && len(view.Rows) > 0 { // a group that is gone has no stand-in, or a click could hit another
+		at = 0
+	}
+	if at >= 0 {
+		view.Rows[at].Chosen, v.Live.From = true, v.With("group", view.Rows[at].ID)
+	}
+	if at >= 0 && v.r.Header.Get(refreshHeader) == "" { // the script leaves the chosen group and its count alone
+		if view.Chosen, err = v.choose(view.Rows[at]); err != nil {
+			return err
+		}
+	}
+	view.Rows = view.Rows[:min(len(view.Rows), maxGroups)]
+	return v.show("dead-letters", lettersTitle(groups, view.Filtered), view)
+}
+
+func lettersTitle(groups apitype.Groups, filtered bool) string {
+	counts := map[string]uint64{}
+	for _, g := range groups.Groups {
+		counts[g.State] += g.Events
+	}
+	var parts []string
+	for _, state := range []string{"dead", "poison", "parked", "retrying"} {
+		if n := counts[state]; n > 0 && state == "dead" {
+			parts = append(parts, words.Count(n, "dead letter"))
+		} else if n > 0 {
+			parts = append(parts, words.Count(n, state+" event"))
+		}
+	}
+	switch {
+	case len(parts) > 0:
+		return strings.Join(parts, " and ") + ", " + words.Count(len(groups.Groups), "cause")
+	case filtered:
+		return "No dead letter matches"
+	}
+	return "No dead letters"
+}
+
+func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
+	s, c := g.Selector(), &chosenGroup{groupRow: g, Count: g.Events}
+	s.Error, s.Since = v.Param("error"), v.Param("since")
+	if age, err := time.ParseDuration(s.Since); err == nil && age > 0 { // an age would move on
+		s.Since = g.First.UTC().Format(time.RFC3339Nano)
+	}
+	if g.Type == "" || g.Fingerprint == "" || strings.HasSuffix(g.Type, "*") {
+		wider, err := v.api.Groups(v.ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		c.Count = wider.Events
+	}
+	if c.Letters, err = v.api.NewestDeadLetters(v.ctx, s, lettersPage, v.Param("after")); err != nil {
+		return nil, err
+	}
+	count, denied := words.Number(c.Count), v.Needs("operator", "")
+	address := func(name string) string {
+		return link(name, append(selectorPairs(s), "count", fmt.Sprint(c.Count))...)
+	}
+	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
+	c.Retry, c.Try = v.emitterAction("retry", g.Channel, g.Emitter), v.tryAction("Try one", g.Example, g.State, v.With("group", g.ID))
+	c.Discard = action{
+		Label: "Discard…", Class: "dead", Confirm: "Discard " + words.Count(c.Count, "event"), Reason: true, URL: address("discard"), Denied: denied,
+		Help: "These events are then never delivered to " + g.Emitter + ". That cannot be undone.", Command: dlqCommand("discard", s, "--reason", "TEXT"),
+	}
+	c.Export = action{
+		Label: "Export from " + v.NodeID, URL: address("export"), Denied: cmp.Or(denied, v.Needs("consumer", g.Channel)), Command: dlqCommand("export", s),
+	}
+	return c, nil
+}
+
+func replayCommand(s apitype.Selector, rate string) string {
+	if s.State == "poison" {
+		return dlqCommand("replay", s, "--rate", rate, "--force", "--wait")
+	}
+	return dlqCommand("replay", s, "--rate", rate, "--wait")
+}
+
+// tryAction replays one dead letter, and then leads to the page back.
+func (v *visit) tryAction(label, id, state, back string) action {
+	a := action{Label: label, URL: link("try", "id", id, "state", state, "back", back), Denied: v.Needs("operator", ""), Command: command("dlq", "replay", id)}
+	if state == "poison" {
+		a.Command += " --force"
+	}
+	return a
+}
+
+func (v *visit) tryOne() error {
+	id, state := v.Param("id"), v.Param("state")
+	out, err := v.api.Replay(v.ctx, apitype.ActRequest{IDs: []string{id}, Force: state == "poison", Reason: v.field("reason")})
+	if err != nil {
+		return err
+	}
+	result := out.Results[0]
+	n := notice{Text: strings.Join(out.Warnings, " "), Quoted: result.Detail, Command: v.tryAction("", id, state, "").Command}
+	switch result.Status {
+	case "delivered":
+		n.Title = "One was tried, and the destination has accepted it"
+	case "failed":
+		n.Title, n.Tone = "One was tried, and it has failed again", "dead"
+	default:
+		n.Title, n.Tone = "The result of the replay: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
+	}
+	return v.done("dead-letters", n)
+}
+
+// confirmed returns the selector of an action on a group, unless it matches more events than the button has named.
+func (v *visit) confirmed() (apitype.Selector, error) {
+	s := v.selector()
+	count, err := strconv.ParseUint(v.Param("count"), 10, 64)
+	if err != nil || s.Until == "" {
+		return s, errNoSuchAction
+	}
+	groups, err := v.api.Groups(v.ctx, s)
+	if now := groups.Events + groups.Unread; err == nil && now > count {
+		err = refusal(http.StatusConflict, fmt.Sprintf("You have confirmed %s, but up to %s match now. Load the group again.",
+			words.Count(count, "event"), words.Number(now)))
+	}
+	return s, err
+}
+
+func (v *visit) replay() error {
+	s, err := v.confirmed()
+	if err != nil {
+		return err
+	}
+	request := apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s, Force: s.State == "poison", Reason: v.field("reason")}
+	if rate := v.field("rate"); rate != "" {
+		request.Rate = rate + "/s"
+	}
+	job, err := v.api.StartJob(v.ctx, request)
+	if err != nil {
+		return err
+	}
+	return v.done(link("job", "id", job.ID), notice{
+		Title: "The replay has begun", Tone: "pending", Text: words.Sentence(strings.Join(job.Warnings, ". ")), Command: replayCommand(s, request.Rate),
+	})
+}
+
+func (v *visit) discard() error {
+	s, err := v.confirmed()
+	if err != nil {
+		return err
+	}
+	var total uint64
+	var last apitype.Discarded
+	for end := time.Now().Add(discardFor); ; {
+		last, err = v.api.DiscardSelected(v.ctx, apitype.DiscardRequest{Selector: s, Reason: v.field("reason")})
+		if total += last.Discarded; err != nil || last.Remaining == 0 || last.Discarded == 0 || time.Now().After(end) {
+			break
+		}
+	}
+	n := notice{Title: "Discarded " + words.Count(total, "event"), Command: dlqCommand("discard", s, "--reason", v.field("reason"))}
+	switch left := last.Remaining + last.InReplay; {
+	case err != nil && total == 0:
+		return err
+	case err != nil:
+		n.Tone, n.Text = "warn", "Then a request failed, so more may be left."
+	case left > 0:
+		n.Tone, n.Text = "warn", fmt.Sprintf("Still there: %s, of which a replay holds %s.", words.Count(left, "event"), words.Number(last.InReplay))
+	}
+	return v.done("dead-letters", n)
+}
+
+func (v *visit) export() error {
+	s := v.selector()
+	sent, err := v.download("dead-letters-"+v.NodeID+".ndjson", func(w io.Writer) error {
+		return v.api.Export(v.ctx, client.DeadLetterFilter{Selector: s}, w)
+	})
+	if sent || err != nil {
+		return err
+	}
+	return v.done(link("dead-letters", selectorPairs(s)...), notice{
+		Title: v.NodeID + " has no record of this group", Tone: "warn", Command: dlqCommand("export", s),
+		Text: "A record lies on the node that has tried the delivery. The command collects the records of all nodes.",
+	})
+}

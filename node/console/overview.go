@@ -1,0 +1,86 @@
+package console
+
+import (
+	"penstock/client/apitype"
+)
+
+const (
+	// overviewTop is the number of channels and emitters on the overview, however many there are.
+	overviewTop = 6
+	// openFindings is the number of findings that need no click.
+	openFindings = 5
+)
+
+type overviewView struct {
+	Findings, MoreFindings []finding
+	Stats                  []stat
+	Flow                   flow
+}
+
+func (v *visit) overview() error {
+	if err := v.loadStatus(overviewTop); err != nil {
+		return err
+	}
+	history, err := v.api.History(v.ctx, "", "", v.timeRange())
+	if err != nil {
+		return err
+	}
+	findings := v.findings(v.Status.Findings)
+	open := min(len(findings), openFindings)
+	v.Live.Every = calmly
+	return v.show("overview", v.Status.Headline, overviewView{
+		Findings: findings[:open], MoreFindings: findings[open:],
+		Stats: stats(v.Status.Totals.Recent, history, v.longestWaiter()), Flow: v.flow(),
+	})
+}
+
+// longestWaiter names the emitter with the oldest pending event, if it is among those of the status.
+func (v *visit) longestWaiter() string {
+	for _, e := range v.Status.Emitters {
+		if e.Recent.OldestSeconds == v.Status.Totals.Recent.OldestSeconds {
+			return e.Channel + " / " + e.Name
+		}
+	}
+	return ""
+}
+
+// finding has the ways to mend what is wrong.
+type finding struct {
+	apitype.Finding
+	Mend *action
+	Open choice // the page with the details
+}
+
+func (v *visit) findings(all []apitype.Finding) (out []finding) {
+	for _, f := range all {
+		out = append(out, v.finding(f))
+	}
+	return out
+}
+
+func (v *visit) finding(f apitype.Finding) finding {
+	out := finding{Finding: f}
+	letters := func(label, state string) choice {
+		return choice{Label: label, URL: link("dead-letters", "channel", f.Channel, "emitter", f.Emitter, "state", state)}
+	}
+	switch {
+	case f.Kind == "dead-letters":
+		out.Open = letters("Inspect and replay", "dead")
+	case f.Kind == "poison":
+		out.Open = letters("Inspect", "poison")
+	case f.Kind == "keys-parked":
+		out.Open = letters("Inspect", "parked")
+	case f.Emitter != "" && v.name != "emitter":
+		out.Open = choice{Label: "Open emitter", URL: emitterPage(f.Channel, f.Emitter)}
+	case f.Source != "":
+		out.Open = choice{Label: "Open source", URL: sourcePage(f.Channel, f.Source)}
+	case f.Node != "" && f.Emitter == "":
+		out.Open = choice{Label: "Open cluster", URL: "cluster"}
+	}
+	for _, verb := range []string{"retry", "resume"} {
+		if a := v.emitterAction(verb, f.Channel, f.Emitter); a.Command == f.Command {
+			out.Mend = &a
+		}
+	}
+	return out
+}

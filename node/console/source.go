@@ -1,0 +1,102 @@
+package console
+
+import (
+	"net/http"
+	"slices"
+
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+func sourcePage(channel, name string) string { return link("source", "channel", channel, "name", name) }
+
+type sourceView struct {
+	apitype.Source
+	Channel string
+	Chart   chart
+	Actions []action
+}
+
+func (v *visit) source() error {
+	channel := v.Param("channel")
+	all, err := v.api.Sources(v.ctx, channel)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(all, func(s apitype.Source) bool { return s.Name == v.Param("name") })
+	if at < 0 {
+		return refusal(http.StatusNotFound, "The channel has no source of this name.")
+	}
+	h, err := v.api.History(v.ctx, channel, "", v.timeRange())
+	if err != nil {
+		return err
+	}
+	view := sourceView{Source: all[at], Channel: channel, Chart: newChart("Events a second, in the whole channel", h, words.Rate, accepted)}
+	verbs, state := []string{"test", pauseVerb(view.State == "paused")}, "is "+view.State
+	if !view.GapSince.IsZero() {
+		verbs, state = append(verbs, "retry", "skip"), "has stopped at a gap"
+	}
+	for _, verb := range verbs {
+		view.Actions = append(view.Actions, v.sourceAction(verb, channel, view.Name))
+	}
+	v.Live.Every = calmly
+	return v.show("source", "Source "+channel+" / "+view.Name+" "+state, view)
+}
+
+var sourceActions = map[string]action{
+	"test":   {Label: "Test", Help: "Tries the connections of all plugins of the channel, from this node."},
+	"pause":  {Label: "Pause", Help: "Stops reading. The source keeps its checkpoint."},
+	"resume": {Label: "Resume", Help: "Reads on from the checkpoint.", Class: "primary"},
+	"retry":  {Label: "Try now", Help: "Looks for the missing records again. Repair the other system first."},
+	"skip": {
+		Label: "Skip the gap…", Class: "dead", Confirm: "Accept the loss", Reason: true,
+		Help: "Reads on after the gap. The missing records never become events.",
+	},
+}
+
+func (v *visit) sourceAction(verb, channel, name string) action {
+	a := sourceActions[verb]
+	a.URL = link("source", "channel", channel, "name", name, "do", verb)
+	a.Command, a.Denied = command("source", verb, channel+"/"+name), v.Needs("operator", "")
+	switch verb {
+	case "test":
+		a.Command, a.Denied = command("connector", "check", channel), v.Needs("admin", "")
+	case "skip":
+		a.Command += " --reason TEXT"
+	}
+	return a
+}
+
+func (v *visit) controlSource() (err error) {
+	verb, channel, name := v.Param("do"), v.Param("channel"), v.Param("name")
+	n := notice{Title: channel + " / " + name}
+	switch verb {
+	case "test":
+		n, err = v.checkConnectors(channel)
+	case "pause", "resume":
+		n.Title, err = capital(verb)+"d "+n.Title, v.api.PauseSource(v.ctx, channel, name, verb == "pause", "")
+	case "retry", "skip":
+		n.Title, err = n.Title+" starts again", v.api.DecideGap(v.ctx, channel, name, verb == "skip", v.field("reason"))
+	default:
+		err = errNoSuchAction
+	}
+	if err != nil {
+		return err
+	}
+	n.Command = v.sourceAction(verb, channel, name).Command
+	return v.done(sourcePage(channel, name), n)
+}
+
+func (v *visit) checkConnectors(channel string) (notice, error) {
+	check, err := v.api.CheckConnectors(v.ctx, channel, nil)
+	n := notice{Title: "The test has passed", Text: check.Node + " has tried " + words.Count(len(check.Findings), "step") + "."}
+	for _, step := range check.Findings {
+		if !step.OK {
+			n.Title, n.Tone = "The test has failed", "dead"
+		}
+		if !step.OK || step.Warning {
+			n.Quoted += step.Path + ", " + step.Subject + ": " + step.Detail + "\n"
+		}
+	}
+	return n, err
+}

@@ -1,0 +1,115 @@
+// Every page works without this script. It adds the key "/", and refreshes the parts that have data-live.
+"use strict";
+
+const main = document.querySelector("main");
+const maxTailRows = 300;
+const answerWithin = 15000;
+
+addEventListener("keydown", (event) => {
+  const search = document.getElementById("search");
+  if (event.key === "/" && search && !event.ctrlKey && !event.metaKey && !event.target.matches("input, textarea, select")) {
+    event.preventDefault();
+    search.focus();
+  }
+});
+
+// On a phone the sections scroll sideways.
+const section = document.querySelector("nav [aria-current]");
+if (section) section.parentNode.scrollLeft = section.offsetLeft - 120;
+
+// held reports whether a person is using the part: new content would take it away from under their hands.
+function held(part) {
+  const selection = getSelection();
+  return part.matches(":focus-visible") ||
+    part.querySelector(":focus-visible, details[open], a:hover, button:hover, summary:hover") !== null ||
+    (!selection.isCollapsed && selection.containsNode(part, true));
+}
+
+function update(part, fresh) {
+  if (part.dataset.live === "tail") {
+    if (fresh.querySelector("tr:not(.none)")) {
+      part.querySelector(".none")?.remove();
+      part.prepend(...fresh.children);
+    }
+    while (part.children.length > maxTailRows) part.lastElementChild.remove();
+  } else if (part.innerHTML !== fresh.innerHTML) {
+    const lefts = Array.from(part.querySelectorAll(".scroll"), (box) => box.scrollLeft);
+    part.replaceChildren(...fresh.childNodes);
+    part.querySelectorAll(".scroll").forEach((box, i) => { box.scrollLeft = lefts[i] ?? 0; });
+  }
+}
+
+// apply takes the parts of a fresh page, and keeps in its place what the person looks at. It reports whether it took all.
+function apply(page) {
+  const parts = Array.from(document.querySelectorAll("[data-live]"));
+  const free = parts.filter((part) => !held(part));
+  const anchor = parts.find((part) => !free.includes(part) && main.contains(part)) ??
+    Array.from(main.querySelectorAll("[data-live]:not([data-live=tail]), [data-live=tail] > tr"))
+      .find((part) => scrollY > 0 && part.getBoundingClientRect().top >= 0);
+  const top = anchor?.getBoundingClientRect().top;
+  for (const part of free) {
+    const fresh = page.getElementById(part.id);
+    if (fresh) update(part, fresh);
+  }
+  if (anchor?.isConnected) scrollBy(0, anchor.getBoundingClientRect().top - top);
+  document.title = page.title;
+  if (free.length < parts.length) return false; // a tail asks for the same rows again
+  main.dataset.from = page.querySelector("main").dataset.from;
+  main.dataset.every = page.querySelector("main").dataset.every;
+  return true;
+}
+
+let freshAt = Date.now();
+let timer;
+let busy = false;
+
+function age() {
+  const seconds = Math.round((Date.now() - freshAt) / 1000);
+  return seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`;
+}
+
+function show(tone, text, problem = "") {
+  const light = document.getElementById("live");
+  light.className = `small dot ${tone}`;
+  light.textContent = text;
+  light.hidden = Number(main.dataset.every) === 0;
+  const banner = document.getElementById("lost");
+  banner.hidden = problem === "";
+  banner.querySelector("b").textContent = problem;
+  banner.querySelector("span").textContent = age();
+  document.body.classList.toggle("lost", problem !== "");
+}
+
+async function refresh() {
+  if (document.hidden || busy || Number(main.dataset.every) === 0) return;
+  busy = true;
+  clearTimeout(timer);
+  const slow = setTimeout(() => show("warn", `Waiting · ${age()} old`), 3000);
+  try {
+    const answer = await fetch(main.dataset.from || location.href,
+      { headers: { "Penstock-Refresh": "1" }, signal: AbortSignal.timeout(answerWithin) });
+    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    if (answer.redirected) {
+      main.dataset.every = 0;
+      show("dead", "", "Your session has ended. Reload the page to log in.");
+    } else if (!answer.ok) {
+      show("dead", `Not live · ${age()} old`, `${page.querySelector("main h1")?.textContent ?? "The node does not answer"}.`);
+    } else if (apply(page)) {
+      freshAt = Date.now();
+      show("delivered", "Live");
+    } else {
+      show("soft", `Held while you use it · ${age()} old`);
+    }
+  } catch {
+    show("dead", `Not live · ${age()} old`, "The connection is lost.");
+  }
+  clearTimeout(slow);
+  busy = false;
+  timer = setTimeout(refresh, main.dataset.every);
+}
+
+if (Number(main.dataset.every) > 0) {
+  show("delivered", "Live");
+  timer = setTimeout(refresh, main.dataset.every);
+  document.addEventListener("visibilitychange", refresh);
+}

@@ -1,0 +1,95 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+)
+
+// transport hands the requests of a client to the API's handler, as if the browser had sent them. It passes on none of
+// the browser's headers. The console has made its own check of the site, which allows links from other sites.
+type transport struct {
+	api     http.Handler
+	browser *http.Request
+	conn    *http.ResponseController // of the browser
+}
+
+// RoundTrip implements http.RoundTripper. It waits for the handler's status even after the context has ended, so the
+// outcome of a write is never lost on the way. Every handler has a deadline of its own.
+func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
+	if err := out.Context().Err(); err != nil { // the node may be closing its parts
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(out.Context())
+	in := out.Clone(ctx)
+	in.RemoteAddr, in.Host, in.TLS, in.RequestURI = t.browser.RemoteAddr, t.browser.Host, t.browser.TLS, out.URL.RequestURI()
+	if in.Body == nil {
+		in.Body = http.NoBody
+	}
+	from, to := io.Pipe()
+	w := &pipedAnswer{header: http.Header{}, body: to, conn: t.conn, head: make(chan *http.Response, 1)}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		w.serve(t.api, in)
+	}()
+	resp := <-w.head
+	resp.Request, resp.Body = out, pipedBody{from, cancel, done}
+	return resp, nil
+}
+
+// pipedAnswer is an http.ResponseWriter without a buffer, so a backup flows at the speed of the browser.
+type pipedAnswer struct {
+	header http.Header
+	body   *io.PipeWriter
+	conn   *http.ResponseController
+	head   chan *http.Response
+	begun  bool
+}
+
+// serve ends the body with an error if the handler aborts, as net/http would.
+func (a *pipedAnswer) serve(api http.Handler, r *http.Request) {
+	defer func() {
+		if p := recover(); p != nil {
+			a.WriteHeader(http.StatusInternalServerError)
+			a.body.CloseWithError(fmt.Errorf("the node has cut off its answer: %v", p))
+		}
+	}()
+	api.ServeHTTP(a, r)
+	a.WriteHeader(http.StatusOK)
+	a.body.CloseWithError(nil)
+}
+
+func (a *pipedAnswer) Header() http.Header { return a.header }
+
+func (a *pipedAnswer) WriteHeader(status int) {
+	if !a.begun {
+		a.begun = true
+		a.head <- &http.Response{StatusCode: status, Header: a.header.Clone(), ContentLength: -1}
+	}
+}
+
+func (a *pipedAnswer) Write(p []byte) (int, error) {
+	a.WriteHeader(http.StatusOK)
+	return a.body.Write(p)
+}
+
+// SetWriteDeadline lets the API limit a download on the browser's connection: it extends the time while the browser
+// reads, and ends it when the node stops.
+func (a *pipedAnswer) SetWriteDeadline(at time.Time) error { return a.conn.SetWriteDeadline(at) }
+
+type pipedBody struct {
+	*io.PipeReader
+	cancel context.CancelFunc
+	done   <-chan struct{}
+}
+
+// Close waits for the handler, which must not touch the connection's next request.
+func (b pipedBody) Close() error {
+	b.cancel()
+	err := b.PipeReader.Close()
+	<-b.done
+	return err
+}
