@@ -26,6 +26,9 @@ var operatorActs = []kind{
 	{name: "pause", targets: anyEmitter, do: pause},
 	{name: "replay", targets: replayable, do: replayByID, harmless: true},
 	{name: "discard", targets: replayable, do: discard, harmless: true},
+	{name: "discard-group", targets: replayable, do: discardGroup, harmless: true},
+	{name: "retry", targets: anyEmitter, do: retryEmitter, harmless: true},
+	{name: "diagnose", targets: anyEmitter, do: diagnose, harmless: true},
 	{name: "job-letters", targets: replayable, do: replayLetters, harmless: true},
 	{name: "job-delivered", targets: replayable, do: replayDelivered, harmless: true},
 }

@@ -1,0 +1,222 @@
+package diagnose
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/cluster"
+	"penstock/emit"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
+	"penstock/internal/spec"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/history"
+	"penstock/node/ingest/source"
+	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
+	"penstock/node/storage/retention"
+)
+
+func allKinds() []kind {
+	all := slices.Clone(viewKinds)
+	for _, c := range metricConditions {
+		all = append(all, c.kind())
+	}
+	return all
+}
+
+func read(t *testing.T, path string) string {
+	text, err := os.ReadFile("../../" + path)
+	require.NoError(t, err)
+	return string(text)
+}
+
+func TestFindingsAndAlertsCoverTheSameConditions(t *testing.T) {
+	var alerts, covered []string
+	for _, m := range regexp.MustCompile(`- alert: Penstock(\w+)`).FindAllStringSubmatch(read(t, "deploy/prometheus/alerts.yml"), -1) {
+		alerts = append(alerts, m[1])
+	}
+	for _, k := range allKinds() {
+		require.NotEmpty(t, k.alerts, k.name)
+		require.Contains(t, read(t, "docs/operate/failing.md"), "`"+k.name+"`")
+		covered = append(covered, k.alerts...)
+	}
+	slices.Sort(covered)
+	require.ElementsMatch(t, alerts, slices.Compact(covered))
+}
+
+// A misspelt metric would never hold.
+func TestEveryConditionReadsMetricsThatExist(t *testing.T) {
+	names := regexp.MustCompile(`"([a-z]+_[a-z_]+)"`).FindAllStringSubmatch(read(t, "node/diagnose/conditions.go"), -1)
+	require.Greater(t, len(names), len(metricConditions))
+	for _, m := range names {
+		require.Contains(t, read(t, "docs/reference/metrics.md"), "`penstock_"+m[1]+"`")
+	}
+}
+
+func TestAConditionIsAFindingForAsLongAsItsMetricSaysSo(t *testing.T) {
+	registry := prometheus.NewRegistry()
+	panics := prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_node_panics_total"})
+	free := prometheus.NewGauge(prometheus.GaugeOpts{Name: "penstock_wal_free_bytes"})
+	backlog := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "penstock_retention_backlog_ratio"}, []string{"channel", "emitter"})
+	registry.MustRegister(panics, free, backlog)
+	var c conditions
+	now := time.Unix(1e9, 0)
+	after := func(d time.Duration, freeFallsBy float64) (titles []string) {
+		for end := now.Add(d); now.Before(end); now = now.Add(readEvery) {
+			free.Sub(freeFallsBy)
+			families, err := registry.Gather()
+			require.NoError(t, err)
+			c.check("n2", families, now)
+		}
+		for _, f := range c.findings() {
+			titles = append(titles, f.Title)
+		}
+		return titles
+	}
+	free.Set(1000)
+	backlog.WithLabelValues("orders", "crm").Set(0.5)
+	require.Empty(t, after(time.Hour, 0))
+
+	panics.Inc()
+	backlog.WithLabelValues("orders", "crm").Set(0.6)
+	require.Equal(t, []string{"A request has made n2 panic", "The backlog of orders/crm is at half of its limit"}, after(9*time.Minute, 0))
+	backlog.Reset()
+	require.Empty(t, after(2*time.Minute, 0))
+
+	require.Empty(t, after(2*time.Hour, 1), "760 bytes last for six more hours")
+	require.Equal(t, []string{"The disk of n2 will be full within four hours"}, after(time.Hour, 3))
+}
+
+// three is n1's view of a cluster of three, in which n2 owns the emitter orders/crm.
+type three struct {
+	*testbed.Bed
+	service *Service
+	leader  string
+	down    map[string]bool
+	reports map[string]*report // a node without one hangs
+	calls   int
+}
+
+func (c *three) Status() cluster.Status { return cluster.Status{Leader: c.leader} }
+
+func (c *three) Members() (all []cluster.Member) {
+	for _, id := range []string{"n1", "n2", "n3"} {
+		all = append(all, cluster.Member{ID: id, Suffrage: "voter", Reachable: !c.down[id], Leader: id == c.leader})
+	}
+	return all
+}
+
+func (c *three) Call(ctx context.Context, node, _ string, _ []byte) ([]byte, error) {
+	if node == "n2" {
+		c.calls++
+	}
+	if c.reports[node] == nil {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return json.Marshal(c.reports[node])
+}
+
+type noRunners struct{}
+
+func (noRunners) Statuses(context.Context) map[delivery.EmitterRef]emit.Status { return nil }
+
+func (noRunners) RetryAll(context.Context, delivery.EmitterRef) (int, bool, error) {
+	return 0, false, errors.New("not here")
+}
+
+func withThree(t *testing.T, status emit.Status, test func(t *testing.T, c *three)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &three{Bed: testbed.New(t), leader: "n1", down: map[string]bool{}}
+		c.Put(spec.Channel{Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{Name: "crm", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}}})
+		e := c.Own(c.Emitter("orders", "crm"), "n2")
+		c.Send("orders", "a")
+		c.reports = map[string]*report{"n2": {Emitters: []ownedEmitter{{Ref: e.EmitterRef, Status: status}}}, "n3": {}}
+		c.service = New(Deps{
+			NodeID: "n1", Name: "n1", Cluster: c, Machine: c.Machine, Runners: noRunners{}, Rings: new(history.Rings),
+			Sources: func(string) map[uint64]source.Health { return nil }, Ready: func() error { return nil },
+			Catalog:  deadletter.NewCatalog(deadletter.CatalogDeps{Machine: c.Machine, Reader: logread.New(c.Log, c.Machine, 1<<20), Cores: cores.New(1)}),
+			Forecast: retention.NewForecast(c.Machine, c.Log, 1000),
+		})
+		test(t, c)
+	})
+}
+
+func (c *three) status(t *testing.T, consumer bool) apitype.Status {
+	s, err := c.service.Status(t.Context(), 10, func(string) bool { return consumer })
+	require.NoError(t, err)
+	return s
+}
+
+var down = emit.Status{Down: true, Retrying: 1, LastFailure: &delivery.Attempt{
+	At: time.Unix(1, 0), Class: delivery.ClassTransient, Status: 500, Reason: "500", Body: foreign.Stored([]byte("card 4111")),
+}}
+
+func TestOnlyAConsumerSeesWhatTheDestinationOfAnotherNodeSays(t *testing.T) {
+	withThree(t, down, func(t *testing.T, c *three) {
+		for _, consumer := range []bool{true, false} {
+			s := c.status(t, consumer)
+			require.Equal(t, emitterDown.name, s.Findings[0].Kind)
+			text, err := json.Marshal(s)
+			require.NoError(t, err)
+			require.Equal(t, consumer, strings.Contains(string(text), "4111"))
+		}
+		require.Equal(t, 1, c.calls, "both callers share one report")
+	})
+}
+
+func TestANodeThatHangsIsNamedWithinASecond(t *testing.T) {
+	withThree(t, down, func(t *testing.T, c *three) {
+		delete(c.reports, "n2")
+		began := time.Now()
+		s := c.status(t, true)
+		require.Equal(t, answerWithin, time.Since(began))
+		require.Equal(t, "n2 does not answer", s.Headline)
+		require.Equal(t, "2 of 3 nodes are ready, and every ledger balances.", s.Summary)
+		require.Equal(t, apitype.EmitterUnknown, s.Emitters[0].State)
+	})
+}
+
+func TestANodeWithoutALeaderSaysSoFirstAndWaitsForNobody(t *testing.T) {
+	withThree(t, down, func(t *testing.T, c *three) {
+		c.down["n3"] = true
+		s := c.status(t, true)
+		require.Equal(t, []string{nodeSilent.name, apitype.Critical}, []string{s.Findings[0].Kind, s.Findings[0].Severity})
+		require.Contains(t, s.Findings[0].Consequence, "one more failure stops the cluster")
+
+		time.Sleep(time.Second)
+		c.down["n2"], c.leader = true, ""
+		began := time.Now()
+		s = c.status(t, true)
+		require.Zero(t, time.Since(began))
+		require.Equal(t, "n1 knows no leader", s.Headline)
+		require.Equal(t, "It reaches 1 of 3 voters.", s.Findings[0].Cause)
+	})
+}
+
+func TestAnEmitterThatNobodyStartsOrThatMakesNoAttemptsIsHeld(t *testing.T) {
+	for _, runs := range []bool{true, false} {
+		withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+			if !runs {
+				c.reports["n2"].Emitters = nil
+			}
+			require.Empty(t, c.status(t, true).Findings)
+			c.Advance(3 * time.Minute)
+			require.Equal(t, "orders/crm is held", c.status(t, true).Findings[0].Title)
+		})
+	}
+}

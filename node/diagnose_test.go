@@ -1,0 +1,269 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/internal/testkit/bubble"
+)
+
+// incident is a node with the emitter orders/billing, and a destination whose answer the test chooses.
+type incident struct {
+	*running
+	answer   atomic.Pointer[func(w http.ResponseWriter, eventType, id string)]
+	requests atomic.Int64
+	sent     int
+}
+
+func withIncident(t *testing.T, order string, test func(t *testing.T, in *incident)) {
+	bubble.Test(t, func(t *testing.T) {
+		in := &incident{running: start(t, single(t))}
+		defer func() { in.stop(); require.NoError(t, in.wait()) }()
+		in.mend()
+		web := bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			in.requests.Add(1)
+			(*in.answer.Load())(w, r.Header.Get("Ce-Type"), r.Header.Get("Ce-Id"))
+		}))
+		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(
+			`{"semantics":"at-least-once","order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, order, web.URL+"/secret-path"))
+		test(t, in)
+	})
+}
+
+// ask makes a request that must succeed.
+func ask[Out any](r *running, route string, body any) (out Out) {
+	r.t.Helper()
+	text, ok := body.(string)
+	if !ok {
+		b, err := json.Marshal(body)
+		require.NoError(r.t, err)
+		text = string(b)
+	}
+	method, path, _ := strings.Cut(route, " ")
+	code, answer := r.request(method, path, "application/json", strings.NewReader(text))
+	require.Less(r.t, code, 300, answer)
+	require.NoError(r.t, json.Unmarshal([]byte(answer), &out))
+	return out
+}
+
+func (in *incident) answerWith(f func(w http.ResponseWriter, eventType, id string)) {
+	in.answer.Store(&f)
+}
+
+func (in *incident) mend() { in.answerWith(func(http.ResponseWriter, string, string) {}) }
+
+// refuseRefunds answers as an API would, with the event's id in the text.
+func (in *incident) refuseRefunds(why string) {
+	in.answerWith(func(w http.ResponseWriter, eventType, id string) {
+		if eventType == "order.refunded" {
+			http.Error(w, "order "+id+": "+why, http.StatusUnprocessableEntity)
+		}
+	})
+}
+
+// send sends n events of a type, over five keys, and lets them arrive.
+func (in *incident) send(n int, eventType string) {
+	var events []string
+	for range n {
+		in.sent++
+		events = append(events, fmt.Sprintf(`{"specversion":"1.0","id":"o-%d","source":"/shop","type":%q,"partitionkey":"k%d","data":{}}`, in.sent, eventType, in.sent%5))
+	}
+	code, answer := in.request("POST", "/v1/channels/orders/events", "application/cloudevents-batch+json", strings.NewReader("["+strings.Join(events, ",")+"]"))
+	require.Equal(in.t, 200, code, answer)
+	time.Sleep(2 * time.Second)
+}
+
+func (in *incident) status() apitype.Status {
+	return ask[apitype.Status](in.running, "GET /v1/status", "")
+}
+
+func (in *incident) groups(query string) apitype.Groups {
+	return ask[apitype.Groups](in.running, "GET /v1/dlq/groups"+query, "")
+}
+
+func (in *incident) onlyFinding(kind string) apitype.Finding {
+	in.t.Helper()
+	findings := in.status().Findings
+	require.Len(in.t, findings, 1)
+	require.Equal(in.t, kind, findings[0].Kind)
+	return findings[0]
+}
+
+func (in *incident) requireWell() {
+	in.t.Helper()
+	time.Sleep(2 * time.Second)
+	s := in.status()
+	require.Empty(in.t, s.Findings)
+	require.Equal(in.t, "All is well", s.Headline)
+	require.Equal(in.t, apitype.EmitterOK, s.Emitters[0].State)
+	require.Zero(in.t, s.Totals.Pending+s.Totals.Dead)
+}
+
+func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.send(20, "order.paid")
+		in.requireWell()
+		in.answerWith(func(w http.ResponseWriter, _, _ string) { http.Error(w, "no upstream", http.StatusBadGateway) })
+		for range 15 {
+			in.send(10, "order.paid")
+			time.Sleep(10 * time.Second)
+		}
+		f := in.onlyFinding("destination-down")
+		require.Regexp(t, `^orders/billing has been down for [23] minutes$`, f.Title)
+		require.Equal(t, "The last attempt failed: 502 Bad Gateway “no upstream”.", f.Cause)
+		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\. At this rate there is room for `, f.Consequence)
+		require.Equal(t, "penstock emitter retry orders/billing", f.Command)
+
+		e := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing", "")
+		require.Equal(t, apitype.EmitterDown, e.State)
+		require.NotContains(t, e.Destination, "secret-path")
+		require.Equal(t, 502, e.LastFailure.Status)
+		require.Len(t, e.Findings, 1)
+
+		in.mend()
+		require.True(t, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Probe)
+		in.requireWell()
+	})
+}
+
+func TestStatusNamesTheTypeThatADestinationRefusesAndAReplayMendsIt(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.refuseRefunds("currency is required")
+		in.send(30, "order.paid")
+		in.send(12, "order.refunded")
+		f := in.onlyFinding("dead-letters")
+		require.Equal(t, "orders/billing refuses order.refunded", f.Title)
+		require.Regexp(t, `^The cause: 422 Unprocessable Entity “order o-\d+: currency is required”\.$`, f.Cause)
+		require.Equal(t, "1 emitter needs attention", in.status().Headline)
+
+		in.mend()
+		ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: in.groups("").Groups[0].Selector()})
+		in.requireWell()
+	})
+}
+
+func TestStatusNamesParkedKeysAndOneRetryFreesThemAll(t *testing.T) {
+	withIncident(t, "key", func(t *testing.T, in *incident) {
+		in.refuseRefunds("currency is required")
+		in.send(5, "order.refunded")
+		in.send(40, "order.paid")
+		f := in.onlyFinding("keys-parked")
+		require.Equal(t, "orders/billing has 5 parked keys, all at order.refunded", f.Title)
+		require.Contains(t, f.Cause, "currency is required")
+		row := ask[apitype.Ledger](in.running, "GET /v1/channels/orders/ledger", "").Emitters[0]
+		require.Equal(t, []uint64{45, 5}, []uint64{row.Pending, row.Parked})
+		require.EqualValues(t, 5, in.groups("").Events)
+
+		in.mend()
+		job := ask[apitype.Job](in.running, "POST /v1/jobs", `{"kind":"dead_letters","channel":"orders","emitter":"billing"}`)
+		require.Equal(t, []string{"this leaves out 5 parked events, which are still pending; send them with: penstock emitter retry orders/billing"}, job.Warnings)
+		require.Equal(t, 5, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Keys)
+		in.requireWell()
+	})
+}
+
+func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.refuseRefunds("currency is required")
+		in.send(9, "order.refunded")
+		in.refuseRefunds("no such customer")
+		in.send(4, "order.refunded")
+		groups := in.groups("").Groups
+		require.Len(t, groups, 2, "the ids in the answers make no difference")
+		require.Equal(t, []uint64{9, 4}, []uint64{groups[0].Events, groups[1].Events})
+		in.send(2, "order.refunded")
+		in.refuseRefunds("currency is required")
+		in.send(3, "order.refunded")
+
+		query := "?type=order.*&fingerprint=" + groups[1].Fingerprint + "&until=" + groups[1].Selector().Until
+		require.Len(t, ask[apitype.DeadLetterPage](in.running, "GET /v1/dlq"+query, "").DeadLetters, 4)
+		_, export := in.request("GET", "/v1/dlq/export"+query, "", nil)
+		require.Equal(t, 4, strings.Count(export, "\n"))
+		discarded := ask[apitype.Discarded](in.running, "POST /v1/dlq/discard/selected", apitype.DiscardRequest{Selector: groups[1].Selector(), Reason: "test data"})
+		require.Equal(t, []uint64{4, 4, 0}, []uint64{discarded.Selected, discarded.Discarded, discarded.Remaining})
+
+		in.mend()
+		job := ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: groups[0].Selector()})
+		require.EqualValues(t, 9, job.Total)
+		time.Sleep(2 * time.Second)
+		groups = in.groups("").Groups
+		require.Equal(t, []uint64{3, 2}, []uint64{groups[0].Events, groups[1].Events})
+	})
+}
+
+func TestATestOfAWebhookSendsOneMarkedEventAndIsAudited(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.answerWith(func(w http.ResponseWriter, eventType, _ string) { http.Error(w, "unknown type "+eventType, 400) })
+		result := ask[apitype.EmitterTest](in.running, "POST /v1/emitters/orders/billing/test", `{"reason":"new url"}`)
+		require.Equal(t, []any{false, 400, "unknown type penstock.test\n"}, []any{result.OK, result.Status, result.Response})
+		in.requireWell()
+		require.EqualValues(t, 1, in.requests.Load())
+
+		in.mend()
+		require.True(t, ask[apitype.EmitterTest](in.running, "POST /v1/emitters/orders/billing/test", "").OK)
+		records := ask[apitype.AuditPage](in.running, "GET /v1/audit?action=emitter.test", "").Records
+		require.Equal(t, []string{"failure", "success"}, []string{records[0].Result, records[1].Result})
+		require.Equal(t, "400 Bad Request "+result.EventID, records[0].Detail)
+	})
+}
+
+func TestAPausedEmitterIsAFindingOnceEventsWait(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		ask[apitype.PauseState](in.running, "POST /v1/emitters/orders/billing/pause", "")
+		require.Empty(t, in.status().Findings)
+		in.send(3, "order.paid")
+		require.Equal(t, "penstock emitter resume orders/billing", in.onlyFinding("emitter-paused").Command)
+		code, _ := in.request("POST", "/v1/emitters/orders/billing/retry", "", nil)
+		require.Equal(t, http.StatusConflict, code)
+	})
+}
+
+func TestAnEmitterThatCannotStartSaysWhy(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		require.NoError(t, os.WriteFile(filepath.Join(in.cfg.Node.DataDir, "out"), nil, 0o600))
+		ask[apitype.Applied](in.running, "PUT /v1/channels/files",
+			`{"semantics":"at-least-once","order":"none","emitters":[{"name":"lake","kind":"file","file":{"directory":"out"}}]}`)
+		time.Sleep(5 * time.Second)
+		require.Contains(t, in.onlyFinding("emitter-held").Cause, "not a directory")
+		require.Contains(t, ask[apitype.EmitterTest](in.running, "POST /v1/emitters/files/lake/test", "").Detail, "is not a directory")
+	})
+}
+
+func TestHistorySurvivesARestartAndShowsItsGap(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		time.Sleep(10 * time.Second)
+		for range 35 {
+			in.send(20, "order.paid")
+		}
+		require.InDelta(t, 10, in.status().Totals.Recent.Delivered, 2)
+		time.Sleep(10 * time.Second)
+		in.stop()
+		require.NoError(t, in.wait())
+		time.Sleep(time.Minute)
+		in.running = start(t, in.cfg)
+		time.Sleep(20 * time.Second)
+
+		h := ask[apitype.History](in.running, "GET /v1/history?channel=orders&emitter=billing&last=15m", "")
+		var delivered float64
+		var longest time.Duration
+		for i, p := range h.Points {
+			delivered += p.Delivered * time.Duration(h.Step).Seconds()
+			longest = max(longest, p.At.Sub(h.Points[max(i-1, 0)].At))
+			require.Equal(t, p.Delivered > 0, p.P99Seconds > 0, "%+v", p)
+		}
+		require.InDelta(t, 700, delivered, 1)
+		require.InDelta(t, 70, longest.Seconds(), 10)
+	})
+}

@@ -1,0 +1,155 @@
+package deadletter
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
+)
+
+// failing is a channel whose events all become dead letters.
+type failing struct {
+	*testbed.Bed
+	catalog *Catalog
+}
+
+func newFailing(t testing.TB) failing {
+	b := testbed.New(t)
+	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{Name: "e", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}}})
+	b.Own(b.Emitter("c", "e"), "n1")
+	return failing{b, NewCatalog(CatalogDeps{
+		Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cores: cores.New(1),
+		Attempts: func(context.Context, fsm.DeadLetter) []Attempt { return nil },
+	})}
+}
+
+// fail makes n dead letters, each with an outcome of its own.
+func (f failing) fail(n int, eventType string, fingerprint delivery.Fingerprint) {
+	e, events := f.Emitter("c", "e"), make([]event.Event, n)
+	for i := range events {
+		events[i] = event.Event{ID: "x", Source: "/s", Type: eventType, ServerID: true}
+	}
+	index, _ := f.Commit(f.RequestOf("c", events...))
+	var outcomes []command.Outcome
+	for i := range uint32(n) {
+		seq := e.NextSeq + uint64(i)
+		outcomes = append(outcomes, command.Outcome{
+			First: seq, Last: seq, Kind: delivery.Dead, Class: delivery.ClassPermanent, Status: 422, Fingerprint: fingerprint,
+			Positions: []event.Position{{Index: index, Ordinal: i}},
+		})
+	}
+	require.Equal(f.T, command.OK, f.Report(e, outcomes...))
+}
+
+func (f failing) selector(in apitype.Selector) Selector {
+	s, err := ParseSelector(in, f.Now())
+	require.NoError(f.T, err)
+	return s
+}
+
+// groups asks until all types are read.
+func (f failing) groups() (all []apitype.Group) {
+	for {
+		groups, err := f.catalog.Groups(f.T.Context(), Every("", ""), f.Now())
+		require.NoError(f.T, err)
+		if groups.Unread > 0 {
+			continue
+		}
+		for _, g := range groups.All {
+			all = append(all, g.For(true))
+		}
+		return all
+	}
+}
+
+func TestRareCausesAreOneGroupAndTheCountsAddUp(t *testing.T) {
+	f := newFailing(t)
+	for i := range delivery.Fingerprint(maxShown + 10) {
+		f.fail(1, "rare", 1<<31|i)
+	}
+	f.Advance(10 * time.Minute)
+	f.fail(50, "common", 0)
+	groups, sum := f.groups(), uint64(0)
+	for _, g := range groups {
+		sum += g.Events
+	}
+	require.EqualValues(t, maxShown+60, sum)
+	require.Len(t, groups, maxShown+1)
+	require.Equal(t, []any{"common", "010201a6", uint32(50)}, []any{groups[0].Type, groups[0].Fingerprint, groups[0].LastHour[hourSteps-1]})
+	require.Equal(t, []any{"other causes", "", uint64(11)}, []any{groups[1].Reason, groups[1].Fingerprint, groups[1].Events})
+	require.Zero(t, groups[1].LastHour[hourSteps-1])
+}
+
+func TestPagesInBothOrdersShowEachSelectedLetterOnce(t *testing.T) {
+	f := newFailing(t)
+	for range 4 {
+		f.fail(3, "order.paid", 0)
+		f.fail(2, "refund", 0)
+	}
+	for _, newest := range []bool{false, true} {
+		want := []uint64{4, 5, 9, 10, 14, 15, 19, 20}
+		if newest {
+			want = []uint64{20, 19, 15, 14, 10, 9, 5, 4}
+		}
+		for limit := 1; limit < 10; limit++ {
+			var got []uint64
+			for q, more := (PageQuery{Selector: f.selector(apitype.Selector{Type: "refund"}), Limit: limit, Newest: newest}), true; more; {
+				page, follows, err := f.catalog.Page(t.Context(), q)
+				require.NoError(t, err)
+				require.NotEmpty(t, page)
+				for _, d := range page {
+					require.True(t, f.Machine.FindLetter(d.ID).Open)
+					got, q.After = append(got, d.Seq), fsm.LetterCursor{ChannelIndex: d.ChannelIndex, EmitterIndex: d.EmitterIndex, Seq: d.Seq}
+				}
+				more = follows
+			}
+			require.Equal(t, want, got, "pages of %d", limit)
+		}
+	}
+}
+
+func TestATypeBeyondTheCatalogsLimitCanStillBeSelected(t *testing.T) {
+	f := newFailing(t)
+	for i := range maxTypes {
+		f.catalog.remember(&fsm.DeadLetter{}, fmt.Sprint("type", i))
+	}
+	f.fail(2, "late", 0)
+	require.Empty(t, f.groups()[0].Type)
+	doomed, err := f.catalog.Doom(t.Context(), f.selector(apitype.Selector{Type: "late"}))
+	require.NoError(t, err)
+	require.EqualValues(t, 2, doomed.Counts.Selected)
+}
+
+func TestASelectorNamesItsBadField(t *testing.T) {
+	for field, in := range map[string]apitype.Selector{
+		"state": {State: "lost"}, "type": {Type: "*.paid"}, "error": {Error: "42"}, "fingerprint": {Fingerprint: "00000000"},
+		"since": {Since: "-1s"}, "until": {Until: "9999-01-01T00:00:00Z"},
+	} {
+		_, err := ParseSelector(in, time.Now())
+		require.ErrorContains(t, err, field+" ")
+	}
+}
+
+func BenchmarkGroupsOf200000DeadLetters(b *testing.B) {
+	f := newFailing(b)
+	for i := range delivery.Fingerprint(200) {
+		f.fail(1000, "order.paid", 1<<31|i%3)
+	}
+	f.groups()
+	for b.Loop() {
+		_, err := f.catalog.Groups(b.Context(), Every("", ""), f.Now())
+		require.NoError(b, err)
+	}
+}

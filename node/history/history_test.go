@@ -1,0 +1,85 @@
+package history
+
+import (
+	"flag"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/memfs"
+)
+
+var (
+	update = flag.Bool("update", false, "write the fixture, if it is missing")
+	noon   = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
+	crm    = Series{ChannelIndex: 1, EmitterIndex: 2}
+)
+
+// watch adds samples with the same figures, and returns the time of the last.
+func watch(r *Rings, from time.Time, d time.Duration, f Figures) time.Time {
+	step := Spans[0].Step
+	for at := from.Add(step); !at.After(from.Add(d)); at = at.Add(step) {
+		r.add(at, step, []Series{crm}, map[Series]Figures{crm: f})
+	}
+	return from.Add(d)
+}
+
+func TestEachRingHasTheSameRateAndForgetsWhatIsOlderThanItsSpan(t *testing.T) {
+	r := new(Rings)
+	watch(r, noon, 8*24*time.Hour, Figures{Delivered: 50, Pending: 7, Timed: 50, Seconds: 1, P99: 0.25})
+	for i, span := range Spans {
+		points := Merge(noon, r.Steps(i, crm))
+		require.Len(t, points, int(span.Length/span.Step), span.Name)
+		require.Equal(t, apitype.Rates{Delivered: 10, Pending: 7, MeanSeconds: 0.02, P99Seconds: 0.25}, points[1].Rates, span.Name)
+	}
+}
+
+func TestOtherNodesFillAGapAndOnlyTheOwnerKnowsTheTimes(t *testing.T) {
+	owner, other := new(Rings), new(Rings)
+	watch(owner, noon, 90*time.Second, Figures{Delivered: 5, Timed: 5, Seconds: 1})
+	watch(other, noon, 2*time.Minute, Figures{Delivered: 5})
+	watch(other, noon.Add(3*time.Minute), time.Minute, Figures{})
+	busy := apitype.Rates{Delivered: 1, MeanSeconds: 0.2}
+	want := []apitype.Point{{At: noon, Rates: busy}, {At: noon.Add(time.Minute), Rates: busy}, {At: noon.Add(3 * time.Minute)}}
+	require.Equal(t, want, Merge(noon, owner.Steps(1, crm), other.Steps(1, crm)))
+	require.Equal(t, want, Merge(noon, other.Steps(1, crm), owner.Steps(1, crm)))
+}
+
+func TestASeriesThatDoesNotFitIsAGapAndNotIdle(t *testing.T) {
+	r, rows := new(Rings), map[Series]Figures{}
+	var order []Series
+	for i := range uint64(maxRows + 1) {
+		order, rows[Series{ChannelIndex: i}] = append(order, Series{ChannelIndex: i}), Figures{Accepted: 1}
+	}
+	r.add(noon, time.Second, order, rows)
+	require.Len(t, r.Steps(0, order[maxRows-1]), 1)
+	require.Empty(t, r.Steps(0, order[maxRows]))
+}
+
+func TestTheFirstVersionOfTheFileStaysReadableAndDamageIsNoticed(t *testing.T) {
+	const fixture = "testdata/history-1.gz"
+	want := new(Rings)
+	watch(want, watch(want, noon, 10*time.Second, Figures{1, 2, 3, 4, 5, 6, 7, 8}), 5*time.Second, Figures{})
+	if _, err := os.Stat(fixture); err != nil && *update {
+		require.NoError(t, want.save(vfs.OS, fixture))
+	}
+	got := new(Rings)
+	require.NoError(t, got.load(vfs.OS, fixture))
+	require.Equal(t, want.rings, got.rings)
+
+	disk := memfs.New()
+	require.NoError(t, want.save(disk, "/history.gz"))
+	file, err := vfs.ReadFile(disk, "/history.gz")
+	require.NoError(t, err)
+	for i := range file {
+		file[i] ^= 1
+		if rings, err := decode(file); err == nil {
+			require.Equal(t, want.rings, rings, "byte %d", i)
+		}
+		file[i] ^= 1
+	}
+}
