@@ -49,9 +49,10 @@ func (e *Event) WebhookID() string {
 	return "evt_" + hex.EncodeToString(sum[:16])
 }
 
-// orderKeyOf hashes the event's OrderKey. 0 means no key.
-func orderKeyOf(e *Event) uint64 {
-	key := e.OrderKey()
+func orderKeyOf(e *Event) uint64 { return KeyHashOf(e.OrderKey()) }
+
+// KeyHashOf returns Envelope.OrderKey for an order key, and 0 for none. It is not keyed, so callers must compare the key.
+func KeyHashOf(key string) uint64 {
 	if key == "" {
 		return 0
 	}

@@ -235,6 +235,21 @@ func (m *Machine) Carried(channelIndex, seq uint64) (CarriedRun, bool) {
 	return c.carried.runs[i].info(), true
 }
 
+// CarriedBefore returns a channel's last carried run that begins before p. Do not modify its spans.
+func (m *Machine) CarriedBefore(channelIndex uint64, p event.Position) (CarriedRun, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[channelIndex]
+	if c == nil {
+		return CarriedRun{}, false
+	}
+	i, _ := slices.BinarySearchFunc(c.carried.runs, p, func(r *carriedRun, p event.Position) int { return r.spans[0].Compare(p) })
+	if i == 0 {
+		return CarriedRun{}, false
+	}
+	return c.carried.runs[i-1].info(), true
+}
+
 // CarriedAt returns a channel's first carried run that ends at or after p. Do not modify its spans.
 func (m *Machine) CarriedAt(channelIndex uint64, p event.Position) (CarriedRun, bool) {
 	m.mu.RLock()

@@ -246,3 +246,28 @@ func (m *Machine) IndexBefore(channelIndex uint64, stamp int64) uint64 {
 	p, _ := c.points.find(func(p *point) bool { return p.stamp < stamp })
 	return p.index
 }
+
+// Stretch is a channel's events from one point up to the next.
+type Stretch struct {
+	// From is the entry of its first event. Its last event is in the entry To or before it.
+	From, To uint64
+	// LastSeq and LastStamp belong to its last event.
+	LastSeq   uint64
+	LastStamp int64
+}
+
+// StretchAt returns the channel's last stretch that begins at or before both a log index and a stamp.
+func (m *Machine) StretchAt(channelIndex, index uint64, stamp int64) (Stretch, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[channelIndex]
+	if c == nil {
+		return Stretch{}, false
+	}
+	begun := func(p *point) bool { return p.index <= index && p.stamp <= stamp }
+	first, ok := c.points.find(begun)
+	if next, closed := c.points.after(begun); closed {
+		return Stretch{From: first.index, To: next.index - 1, LastSeq: next.seq - 1, LastStamp: next.prev}, ok
+	}
+	return Stretch{From: first.index, To: m.mu.index, LastSeq: c.seq, LastStamp: c.lastStamp}, ok
+}

@@ -74,7 +74,11 @@ func (r *Reader) carriedItems(channelIndex uint64, run fsm.CarriedRun, lo, hi ui
 	return false, fmt.Errorf("read log: entry %d does not hold the carried events %d to %d", run.Location, run.First, run.Last)
 }
 
-// At reads the event at a position, even if it was carried. It returns a GoneError if it was deleted.
+// ErrNoEvent means that a readable entry has no accepted event of the channel at a position.
+var ErrNoEvent = errors.New("no event")
+
+// At reads the channel's event at a position, even if it was carried. It returns a GoneError if it was deleted, and
+// ErrNoEvent if it never existed.
 func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 	var out Item
 	for range carriedTries {
@@ -84,11 +88,11 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 		}
 		if err == nil {
 			for _, b := range e.Requests {
-				if i := int(p.Ordinal) - int(b.FirstOrdinal); i >= 0 && i < b.Len() && b.Accepted(i) {
+				if i := int(p.Ordinal) - int(b.FirstOrdinal); i >= 0 && i < b.Len() && b.Accepted(i) && b.Header().ChannelIndex == channelIndex {
 					return Item{Request: b, I: i}, r.awaitDecoding(e, b)
 				}
 			}
-			return Item{}, fmt.Errorf("no event at %s", p)
+			return Item{}, fmt.Errorf("%w at %s", ErrNoEvent, p)
 		}
 		if !errors.As(err, new(*GoneError)) && !errors.Is(err, ErrUnanswered) {
 			return Item{}, err

@@ -1,4 +1,4 @@
-// Package logread reads committed events from this node's log, for tail, explain and the emitters.
+// Package logread reads committed events from this node's log, for tail, search, explain and the emitters.
 //
 // It returns exactly the events that the state machine accepted, each once and at its original position, even
 // if it was carried since (DESIGN 4.8). It never reads beyond the applied index. It keeps a size-limited
@@ -38,6 +38,10 @@ type State interface {
 	// Carried and CarriedAt return the first carried run that ends at or after a sequence number or position.
 	Carried(channelIndex, seq uint64) (fsm.CarriedRun, bool)
 	CarriedAt(channelIndex uint64, p event.Position) (fsm.CarriedRun, bool)
+	// CarriedBefore returns the last carried run that begins before a position.
+	CarriedBefore(channelIndex uint64, p event.Position) (fsm.CarriedRun, bool)
+	// StretchAt returns the channel's last stretch that begins at or before both an index and a stamp.
+	StretchAt(channelIndex, index uint64, stamp int64) (fsm.Stretch, bool)
 }
 
 // GoneError reports that the requested index is no longer in the log.

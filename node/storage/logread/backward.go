@@ -1,0 +1,125 @@
+package logread
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"penstock/event"
+	"penstock/internal/cores"
+)
+
+// Range is the part of a channel that a backward scan wants. Before uses it to skip entries. It may still return some
+// events outside the range.
+type Range struct {
+	ChannelIndex uint64
+	Lowest       uint64 // log index, at least 1
+	Until        int64  // the latest stamp
+}
+
+// Before takes one step of a backward scan. It returns the channel's accepted events that precede a position most
+// closely, newest first, and the position for the next step. That position is zero at the end. A step may return no
+// event. It reads one entry, and a few more if it can then skip others.
+//
+// Below the first readable index, it returns the carried events. It skips lost entries. The position must not be above
+// the start of the entry after the applied one.
+func (r *Reader) Before(ctx context.Context, in Range, p event.Position) (items []Item, next event.Position, err error) {
+	if p.Compare(event.Position{Index: in.Lowest}) <= 0 {
+		return nil, event.Position{}, nil
+	}
+	first, err := r.First()
+	if err != nil {
+		return nil, p, err
+	}
+	index := p.Index
+	if p.Ordinal == 0 {
+		index--
+	}
+	if index < first {
+		return r.carriedBefore(ctx, in.ChannelIndex, p)
+	}
+	e, err := r.Step(ctx, index)
+	if errors.As(err, new(*GoneError)) { // the log was cut meanwhile
+		return r.carriedBefore(ctx, in.ChannelIndex, p)
+	}
+	if err != nil {
+		return nil, p, err
+	}
+	if e.Stamp <= in.Until {
+		items = e.eventsOf(in.ChannelIndex, func(at event.Position) bool { return at.Compare(p) < 0 })
+		slices.Reverse(items)
+	}
+	if len(items) == 0 {
+		index = r.skip(ctx, in, e, max(first, in.Lowest))
+	}
+	return items, event.Position{Index: index}, nil
+}
+
+// eventsOf returns the channel's accepted events at the wanted positions, in order.
+func (e *Entry) eventsOf(channelIndex uint64, wanted func(event.Position) bool) (items []Item) {
+	for _, b := range e.Requests {
+		if b.Header().ChannelIndex != channelIndex {
+			continue
+		}
+		for i := range b.Len() {
+			if b.Accepted(i) && wanted(b.Position(i)) {
+				items = append(items, Item{Request: b, I: i})
+			}
+		}
+	}
+	return items
+}
+
+// skip returns an index from lowest on, such that no wanted event lies between it and e. The state knows when the
+// channel's previous stretch ended, but not where. So skip bisects the log by its stamps. Any entry with a later stamp
+// is a safe answer, so a failed read only shortens the jump.
+func (r *Reader) skip(ctx context.Context, in Range, e *Entry, lowest uint64) uint64 {
+	stretch, ok := r.state.StretchAt(in.ChannelIndex, e.Index-1, in.Until)
+	if !ok {
+		return lowest
+	}
+	latest := min(stretch.LastStamp, in.Until)
+	if e.Stamp <= latest {
+		return e.Index
+	}
+	low, high := max(stretch.From, lowest-1), min(stretch.To+1, e.Index)
+	for low+1 < high {
+		middle, err := r.Step(ctx, low+(high-low)/2)
+		if err != nil {
+			break
+		}
+		if middle.Stamp > latest {
+			high = middle.Index
+		} else {
+			low = middle.Index
+		}
+	}
+	return max(high, lowest)
+}
+
+// carriedBefore is Before for a position that has no readable entry before it.
+func (r *Reader) carriedBefore(ctx context.Context, channelIndex uint64, p event.Position) (items []Item, next event.Position, err error) {
+	run, ok := r.state.CarriedBefore(channelIndex, p)
+	if !ok {
+		return nil, event.Position{}, nil
+	}
+	if err := cores.Step(ctx); err != nil {
+		return nil, p, err
+	}
+	last := run.Last
+	if seq, inside := run.SeqAt(p); inside {
+		last = seq - 1
+	}
+	_, err = r.carriedItems(channelIndex, run, run.First, last, func(n Numbered) bool {
+		items = append(items, n.Item)
+		return true
+	})
+	switch {
+	case errors.Is(err, ErrMoved): // the next step finds their new place
+		return nil, p, nil
+	case err != nil && !errors.As(err, new(*LostError)):
+		return nil, p, err
+	}
+	slices.Reverse(items)
+	return items, run.Position(run.First), nil
+}
