@@ -4,7 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
+
+	"penstock/client/apitype"
 )
 
 // settled are the changes that say what shall be.
@@ -64,4 +67,20 @@ func TestAChannelThatIsGoneAfterAnUnknownOutcomeIsDeleted(t *testing.T) {
 	lost := serve(t, cut)
 	noError(t, connect(t, lost.URL, none.URL).DeleteChannel(ctx, "c", PutOptions{}))
 	holds(t, NotFound(connect(t, none.URL).DeleteChannel(ctx, "c", PutOptions{})), "with nothing sent before it is an error")
+}
+
+func TestAnOwnChangeIsNotReportedAsThatOfSomebodyElse(t *testing.T) {
+	changed := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("If-Match") == `"4-2"` {
+			problem(w, 412, "precondition-failed", "changed")
+		}
+	})
+	lost, o, body := serve(t, cut), PutOptions{IfMatch: apitype.Channel{Index: 4, Version: 2}.ETag()}, json.RawMessage(`{}`)
+	_, err := connect(t, changed.URL).PutChannel(ctx, "c", body, o)
+	holds(t, ChangedMeanwhile(err), err)
+	holds(t, ChangedMeanwhile(connect(t, changed.URL).DeleteChannel(ctx, "c", o)))
+	_, err = connect(t, lost.URL, changed.URL).PutChannel(ctx, "c", body, o)
+	holds(t, !ChangedMeanwhile(err) && Unknown(err) && strings.Contains(err.Error(), "perhaps by this call"), err)
+	_, err = connect(t, lost.URL, changed.URL).PreviewChannel(ctx, "c", body, o)
+	holds(t, ChangedMeanwhile(err), "a dry run changes nothing", err)
 }

@@ -35,7 +35,9 @@ func (c *Client) settle(ctx context.Context, method, p string, q url.Values, bod
 }
 
 func (c *Client) send(ctx context.Context, r request, body, out any) error {
-	r.header = http.Header{}
+	if r.header == nil {
+		r.header = http.Header{}
+	}
 	if body != nil {
 		b, err := json.Marshal(body)
 		if err != nil {

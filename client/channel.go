@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 
@@ -28,6 +29,9 @@ type PutOptions struct {
 	// Discard allows a change that drops pending and dead deliveries.
 	Discard bool
 	Reason  string // for the audit trail
+	// IfMatch, unless it is empty, is the ETag of the channel that the caller has read. The change and its preview
+	// fail if the channel has changed since. See ChangedMeanwhile.
+	IfMatch string
 }
 
 func (o PutOptions) query() url.Values {
@@ -41,26 +45,48 @@ func (o PutOptions) query() url.Values {
 	return q
 }
 
-// PutChannel creates or updates a channel from a JSON spec. After an unknown outcome it tries the next node.
+// request returns a change of a channel. It is idempotent, so it may be repeated at another node.
+func (o PutOptions) request(method, name string) request {
+	r := request{method: method, path: path("channels", name), query: o.query(), header: http.Header{}, write: true, again: true}
+	if o.IfMatch != "" {
+		r.header.Set("If-Match", o.IfMatch)
+	}
+	return r
+}
+
+// ChangedMeanwhile reports whether a node refused a change, because the channel is no longer the one of
+// PutOptions.IfMatch. It is false after an unknown outcome, because the call itself may have changed the channel.
+func ChangedMeanwhile(err error) bool {
+	return kindOf(err) == apitype.KindPrecondition && !Unknown(err)
+}
+
+// PutChannel creates or updates a channel from a JSON spec. REDACTED in the spec keeps the stored value. After an
+// unknown outcome it tries the next node.
 func (c *Client) PutChannel(ctx context.Context, name string, specJSON json.RawMessage, o PutOptions) (apitype.Applied, error) {
 	var out apitype.Applied
-	err := c.settle(ctx, http.MethodPut, path("channels", name), o.query(), specJSON, &out)
+	err := c.send(ctx, o.request(http.MethodPut, name), specJSON, &out)
+	if kindOf(err) == apitype.KindPrecondition && Unknown(err) {
+		err = fmt.Errorf("the channel has changed, perhaps by this call's first attempt; read it again: %w", err)
+	}
 	return out, err
 }
 
 // PreviewChannel returns the changes that PutChannel would make, without making them.
 func (c *Client) PreviewChannel(ctx context.Context, name string, specJSON json.RawMessage, o PutOptions) (apitype.ChannelPreview, error) {
-	q := o.query()
-	q.Set("dry_run", "1")
+	r := o.request(http.MethodPut, name)
+	r.query.Set("dry_run", "1")
 	var out apitype.ChannelPreview
-	err := c.settle(ctx, http.MethodPut, path("channels", name), q, specJSON, &out)
+	err := c.send(ctx, r, specJSON, &out)
+	if p, ok := AsProblem(err); ok && p.Kind() == apitype.KindPrecondition {
+		return out, p // no earlier attempt of a dry run can be the cause
+	}
 	return out, err
 }
 
 // DeleteChannel deletes a channel. It needs Discard if deliveries are pending or dead. After an unknown
 // outcome it tries the next node, and then treats a missing channel as success.
 func (c *Client) DeleteChannel(ctx context.Context, name string, o PutOptions) error {
-	err := c.settle(ctx, http.MethodDelete, path("channels", name), o.query(), nil, nil)
+	err := c.send(ctx, o.request(http.MethodDelete, name), nil, nil)
 	if Unknown(err) && NotFound(err) {
 		return nil
 	}

@@ -1,6 +1,9 @@
 package apitype
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"fmt"
+)
 
 // Channel is a channel's spec and state.
 type Channel struct {
@@ -9,7 +12,7 @@ type Channel struct {
 	Version  uint64       `json:"version"`
 	Accepted uint64       `json:"accepted"`
 	Dedup    ChannelDedup `json:"dedup"`
-	// Spec has REDACTED in place of the literal header and query values of webhooks.
+	// Spec has REDACTED in place of the literal header and query values of webhooks. A PUT keeps such a value.
 	Spec json.RawMessage `json:"spec"`
 	// RepeatWindows says, by emitter, how long its destination must remember ids.
 	RepeatWindows map[string]Duration `json:"repeat_windows"`
@@ -17,6 +20,13 @@ type Channel struct {
 	// FilesInDataDir names the file emitters that write into a node's data directory. Their files are lost with that node.
 	FilesInDataDir []string `json:"files_in_data_dir,omitempty"`
 }
+
+// ETag returns the channel's header ETag, the value for If-Match.
+func (c Channel) ETag() string { return ChannelETag(c.Index, c.Version) }
+
+// ChannelETag returns the header ETag of a channel, with its quotes. It includes the creation index, because the
+// versions of a recreated channel begin at 1 again.
+func ChannelETag(index, version uint64) string { return fmt.Sprintf(`"%d-%d"`, index, version) }
 
 // ChannelList has all channels, sorted by name.
 type ChannelList struct {
@@ -47,7 +57,8 @@ type Usage struct {
 	CoversSeconds *float64 `json:"covers_seconds,omitempty"` // nil while no events arrive
 }
 
-// Applied is the answer to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec.
+// Applied is the answer to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec. Spec is
+// redacted, as in Channel.
 type Applied struct {
 	Changed   bool            `json:"changed"`
 	Index     uint64          `json:"index"`
@@ -72,7 +83,8 @@ type ChannelPreview struct {
 	Warnings  []string `json:"warnings,omitempty"`
 }
 
-// Change is one field that differs between two specs. From is empty for an addition, and To for a removal.
+// Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From
+// is redacted, as the Spec of a Channel. To is as the request has it.
 type Change struct {
 	Path string          `json:"path"`
 	From json.RawMessage `json:"from,omitempty"`

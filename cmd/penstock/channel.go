@@ -19,6 +19,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/filter"
 	"penstock/internal/spec"
+	"penstock/internal/specfile"
 )
 
 func (a *app) channelCommand() *cobra.Command {
@@ -81,7 +82,7 @@ func (a *app) readChannels(file string) ([]spec.Channel, error) {
 	var errs []error
 	for i := range channels {
 		channels[i].ApplyDefaults()
-		if err := errors.Join(channels[i].Validate(), filter.Validate(&channels[i])); err != nil {
+		if err := errors.Join(channels[i].ValidateEdit(), filter.Validate(&channels[i])); err != nil {
 			errs = append(errs, fmt.Errorf("%s: channel %q: %w", file, channels[i].Name, err))
 		}
 	}
@@ -226,7 +227,8 @@ func (a *app) channelShow() *cobra.Command {
 	return &cobra.Command{
 		Use: "show CHANNEL", Short: "Show a channel and its spec", Args: args(cobra.ExactArgs(1)),
 		Long: `Show a channel and its spec. With -o yaml, print only the spec, as a file for "channel apply".
-Literal header and query values of webhooks are printed as REDACTED. Fill them in before you apply the file.`,
+Literal header and query values of webhooks are printed as REDACTED. Applying the file keeps their stored values,
+unless the URL of that emitter changes.`,
 		Annotations: map[string]string{printsYAML: "yes"},
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
@@ -270,7 +272,7 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 }
 
 func writeChannelFile(w io.Writer, channel json.RawMessage) error {
-	text, err := spec.FormatYAML(channel)
+	text, err := specfile.Format(channel)
 	if err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"penstock/internal/secret"
 )
 
-// redacted replaces a value that viewers must not see. Validate rejects it, so that a spec copied from the
-// output cannot overwrite the real value.
+// redacted replaces a value that viewers must not see. In an edit it stands for the stored value, which WithKept puts
+// back. Validate rejects it, so that it never overwrites the real value.
 const redacted = "REDACTED"
 
 // Redacted returns a copy for viewers. It hides the literal values in the query of webhook URLs and in custom

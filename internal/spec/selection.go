@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,14 +34,22 @@ func (s Selection) Equal(o Selection) bool {
 	return s.Filter == o.Filter && s.Draining == o.Draining && slices.Equal(s.Types, o.Types)
 }
 
+// CheckTypePattern returns an error unless the text is an exact type, or a prefix such as order.*.
+func CheckTypePattern(text string) error {
+	if strings.Contains(strings.TrimSuffix(text, ".*"), "*") {
+		return fmt.Errorf("%.64q: * is allowed only at the end and after a dot, as in order.*", text)
+	}
+	return nil
+}
+
 func (e *Emitter) validateSelection(p *problems, path string) {
 	p.types(path+".types", e.Types)
 	if e.Types != nil && len(e.Types) == 0 {
 		p.add(path+".types", "is empty; leave it out to deliver every type")
 	}
 	for i, t := range e.Types {
-		if strings.Contains(strings.TrimSuffix(t, ".*"), "*") {
-			p.add(path+".types["+strconv.Itoa(i)+"]", "%.64q: * is allowed only at the end and after a dot, as in order.*", t)
+		if err := CheckTypePattern(t); err != nil {
+			p.add(path+".types["+strconv.Itoa(i)+"]", "%v", err)
 		}
 	}
 	if len(e.Filter) > MaxFilterBytes {

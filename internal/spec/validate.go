@@ -39,7 +39,10 @@ const (
 var connectors = []string{"s3", "kafka", "nats", "sqs", "postgres"}
 
 // problems collects validation errors. Each names the field's path, its value and the allowed values.
-type problems struct{ list []error }
+type problems struct {
+	list []error
+	edit bool // REDACTED is no mistake
+}
 
 // maxListed and maxMessage limit an error, because each few bytes of a spec can be a mistake.
 const (
@@ -102,8 +105,9 @@ func (p *problems) name(path, value string) {
 }
 
 // Validate reports the invalid fields, one per line. It does not change c, so call ApplyDefaults first.
-func (c *Channel) Validate() error {
-	p := &problems{}
+func (c *Channel) Validate() error { return c.validate(&problems{}) }
+
+func (c *Channel) validate(p *problems) error {
 	p.name("name", c.Name)
 	if c.Semantics == "" {
 		p.add("semantics", "is required and has no default; use at-most-once, at-least-once or exactly-once")

@@ -137,6 +137,7 @@ func (w *Webhook) validate(p *problems, path string) {
 		case slices.Contains(ownHeaders, http.CanonicalHeaderKey(name)), strings.HasPrefix(lower, "ce-"),
 			strings.HasPrefix(lower, "webhook-"), strings.HasPrefix(lower, "penstock-"):
 			p.add(path+".headers", "%q is set by Penstock", name)
+		case value == redacted && p.edit:
 		case value == redacted:
 			p.add(path+".headers["+name+"]", wasRedacted)
 		case credential.MatchString(name) && !strings.Contains(value, "${env:") && !strings.Contains(value, "${file:"):
@@ -194,7 +195,7 @@ func (w *Webhook) validateURL(p *problems, path string) {
 		p.add(path, "%d bytes, more than %d", len(w.URL), maxText)
 	case u.User != nil:
 		p.add(path, "contains a user name or password; use an Authorization header with a reference")
-	case strings.Contains(u.RawQuery, redacted):
+	case strings.Contains(u.RawQuery, redacted) && !p.edit:
 		p.add(path, wasRedacted)
 	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Opaque != "":
 		p.add(path, "is not an absolute URL with http or https and a host")

@@ -74,45 +74,54 @@ func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none put
 	if prob := waitForCore(ctx); prob != nil { // validation compiles the schema
 		return none, prob
 	}
-	dryRun := isOn(r, "dry_run")
-	want, err := channelSpec(r.PathValue("channel"), text)
+	edit, err := channelSpec(r.PathValue("channel"), text)
 	if err == nil {
-		err = a.deps.CheckStorage(&want)
+		err = a.deps.CheckStorage(&edit)
 	}
-	switch {
-	case err != nil && dryRun:
-		return none, badSpec(err.Error())
-	case err != nil:
-		return none, a.reject(ctx, act, badSpec(err.Error()))
+	if err != nil {
+		return none, a.refuseSpec(ctx, r, act, badSpec(err.Error()))
 	}
-	return a.applySpec(ctx, r, act, &want)
+	return a.applySpec(ctx, r, act, &edit)
 }
 
-// applySpec makes a valid spec the channel's, or only describes the change in a dry run.
-func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Act, want *spec.Channel) (none putAnswer, _ *problem) {
+// refuseSpec records the refusal of a spec, unless the request is a dry run.
+func (a channelAPI) refuseSpec(ctx context.Context, r *http.Request, act audit.Act, prob *problem) *problem {
+	if isOn(r, "dry_run") {
+		return prob
+	}
+	return a.reject(ctx, act, prob)
+}
+
+// applySpec makes a valid edit the channel's spec, or only describes the change in a dry run.
+func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Act, edit *spec.Channel) (none putAnswer, _ *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
 	a.awaitFeatures(ctx)
-	have, _ := a.deps.Machine.Channel(want.Name)
+	have, _ := a.deps.Machine.Channel(edit.Name)
+	a.defaultMissingKey(edit, &have.Spec)
+	edit.Retention.KeepFormerDefaults(have.Spec.Retention)
+	full, err := edit.WithKept(&have.Spec)
+	want := &full
 	version, prob := ifMatch(r, have)
 	if prob != nil {
-		return none, prob
+		return none, a.mentionRepeat(prob, want)
 	}
-	a.defaultMissingKey(want, &have.Spec)
-	want.Retention.KeepFormerDefaults(have.Spec.Retention)
+	if err != nil {
+		return none, a.refuseSpec(ctx, r, act, badSpec(err.Error()))
+	}
+	if edit.KeepsValues() {
+		version = have.Version // or the commit could bring back a value that somebody has just replaced
+	}
 	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r), IfVersion: version}
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
 		return none, prob
 	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {
-		if isOn(r, "dry_run") {
-			return none, prob
-		}
-		return none, a.reject(ctx, act, prob)
+		return none, a.refuseSpec(ctx, r, act, prob)
 	}
 	if isOn(r, "dry_run") {
-		return putAnswer{other: a.dryRun(ctx, want, discards(r))}, nil
+		return putAnswer{other: a.dryRun(ctx, have, edit, want, discards(r))}, nil
 	}
 	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
@@ -150,17 +159,14 @@ func badSpec(detail string) *problem {
 	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "bad channel spec", detail).notCommitted()
 }
 
-// dryRun returns the changes that the spec would make, and the reason if it would be refused.
-func (a channelAPI) dryRun(ctx context.Context, want *spec.Channel, discard bool) *apitype.ChannelPreview {
-	out := &apitype.ChannelPreview{Name: want.Name, Semantics: string(want.Semantics), DryRun: true}
-	var have *spec.Channel
-	if ch, ok := a.deps.Machine.Channel(want.Name); ok {
-		have, out.Index, out.Version = &ch.Spec, ch.Index, ch.Version
-		if !discard {
-			out.Refused = a.deliveriesAtRisk(ch, want)
-		}
+// dryRun returns the changes that an edit would make, and the reason if it would be refused. want is the edit with its
+// kept values.
+func (a channelAPI) dryRun(ctx context.Context, have fsm.ChannelInfo, edit, want *spec.Channel, discard bool) *apitype.ChannelPreview {
+	out := &apitype.ChannelPreview{Name: want.Name, Semantics: string(want.Semantics), DryRun: true, Index: have.Index, Version: have.Version}
+	if !discard {
+		out.Refused = a.deliveriesAtRisk(have, want)
 	}
-	for _, change := range spec.Diff(have, want) {
+	for _, change := range spec.EditDiff(specOf(have), edit, want) {
 		out.Changes = append(out.Changes, apitype.Change(change))
 	}
 	out.Changed, out.Warnings = len(out.Changes) > 0, a.warnings(ctx, want)
@@ -227,7 +233,7 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 func (a channelAPI) changeAnswer(name string, result command.ChannelResult) apitype.Applied {
 	out := apitype.Applied{Name: name, Index: result.Index, Version: result.Version, Changed: result.Changed}
 	if ch, ok := a.deps.Machine.Channel(name); ok {
-		out.Semantics, out.Spec = string(ch.Spec.Semantics), specJSON(ch.Spec)
+		out.Semantics, out.Spec = string(ch.Spec.Semantics), specJSON(ch.Spec.Redacted())
 	}
 	return out
 }
@@ -250,11 +256,11 @@ func channelProblem(r command.ChannelResult) *problem {
 	}
 }
 
-// channelSpec reads the spec of the channel that the path names.
+// channelSpec reads the spec of the channel that the path names. The spec may still have REDACTED.
 func channelSpec(name string, text []byte) (spec.Channel, error) {
 	c, err := spec.ParseNamedJSON(name, text)
 	if err == nil {
-		err = c.Validate()
+		err = c.ValidateEdit()
 	}
 	if err == nil {
 		err = filter.Validate(&c)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -16,9 +15,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func tagChannel(w http.ResponseWriter, c apitype.Channel) {
-	w.Header().Set("ETag", etag(c.Index, c.Version))
-}
+func tagChannel(w http.ResponseWriter, c apitype.Channel) { w.Header().Set("ETag", c.ETag()) }
 
 // tagApplied sets the ETag, and the status 201 for a new channel. A dry run has neither.
 func tagApplied(w http.ResponseWriter, answer putAnswer) {
@@ -26,15 +23,12 @@ func tagApplied(w http.ResponseWriter, answer putAnswer) {
 	if c == nil {
 		return
 	}
-	w.Header().Set("ETag", etag(c.Index, c.Version))
+	w.Header().Set("ETag", apitype.ChannelETag(c.Index, c.Version))
 	if c.Changed && c.Version == 1 {
 		setJSONHeaders(w)
 		w.WriteHeader(http.StatusCreated)
 	}
 }
-
-// etag includes the creation index, because the versions of a recreated channel begin at 1 again.
-func etag(index, version uint64) string { return strconv.Quote(fmt.Sprintf("%d-%d", index, version)) }
 
 // ifMatch evaluates the header If-Match (RFC 9110, section 13.1.1) for a channel, which is zero if it does not exist.
 // It returns the version that the state machine must still find, or 0 for any.
@@ -46,13 +40,22 @@ func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem
 	if ch.Version == 0 {
 		return 0, preconditionFailed("the channel does not exist")
 	}
-	current := etag(ch.Index, ch.Version)
+	current := apitype.ChannelETag(ch.Index, ch.Version)
 	for tag := range strings.SplitSeq(strings.Join(lines, ","), ",") {
 		if tag = strings.TrimSpace(tag); tag == current || tag == "*" {
 			return ch.Version, nil
 		}
 	}
 	return 0, preconditionFailed("the channel's ETag is " + current)
+}
+
+// mentionRepeat adds a hint to a 412 if the channel already is as wanted. The change that the client has not seen is
+// then probably its own.
+func (a channelAPI) mentionRepeat(prob *problem, want *spec.Channel) *problem {
+	if _, same := a.deps.Machine.ChannelIs(want.Name, want.Canonical()); same {
+		prob.Detail += "; the channel already has this spec, perhaps from an earlier attempt of this request"
+	}
+	return prob
 }
 
 func preconditionFailed(detail string) *problem {

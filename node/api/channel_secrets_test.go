@@ -26,7 +26,7 @@ func TestHole17ViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
 	}
 	stored, _ := s.api.deps.Machine.Channel("c")
 	require.Equal(t, 4, strings.Count(string(stored.Spec.Canonical()), "hush"), "the emitter keeps the real values")
-	s.putWebhook(`"url":"https://x.example/","headers":{"X-Auth":"REDACTED"}`).problem(400, "bad-request")
+	s.putWebhook(`"url":"https://x.example/","headers":{"X-Auth":"REDACTED"}`).problem(400, "bad-request") // another URL
 }
 
 func TestNewWebhookSettingsWaitForTheOldestNode(t *testing.T) {

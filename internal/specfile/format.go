@@ -1,4 +1,4 @@
-package spec
+package specfile
 
 import (
 	"bytes"
@@ -10,9 +10,9 @@ import (
 	yaml3 "go.yaml.in/yaml/v3"
 )
 
-// FormatYAML converts a channel from JSON to a file for ParseYAML. It keeps the order of the keys, and also
-// keys that only a newer version knows.
-func FormatYAML(channel json.RawMessage) ([]byte, error) {
+// Format converts a channel from JSON to a file. It keeps the order of the keys, and also keys that only a newer
+// version knows.
+func Format(channel json.RawMessage) ([]byte, error) {
 	var root yaml3.Node
 	if err := yaml3.Unmarshal(fmt.Appendf(nil, `{"channels": [%s]}`, channel), &root); err != nil {
 		return nil, fmt.Errorf("format channel: %w", err)

@@ -1,0 +1,107 @@
+package spec
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// An edit is a spec that a client has made from the Redacted form of the stored one. It may keep a value that its
+// author cannot see. The author must neither learn that value nor send it elsewhere.
+
+// ValidateEdit is Validate for an edit: it accepts REDACTED. Only the result of WithKept may be stored.
+func (c *Channel) ValidateEdit() error { return c.validate(&problems{edit: true}) }
+
+// KeepsValues reports whether the edit has REDACTED in place of a value.
+func (c *Channel) KeepsValues() bool {
+	return slices.ContainsFunc(c.Emitters, func(e Emitter) bool { return e.Webhook != nil && len(e.Webhook.keptFields()) > 0 })
+}
+
+// keptFields returns the paths of the fields that have REDACTED, below the webhook.
+func (w *Webhook) keptFields() (fields []string) {
+	if _, query, _ := strings.Cut(w.URL, "?"); strings.Contains(query, redacted) {
+		fields = append(fields, "url")
+	}
+	for _, name := range sortedKeys(w.Headers) {
+		if w.Headers[name] == redacted {
+			fields = append(fields, "headers["+name+"]")
+		}
+	}
+	return fields
+}
+
+// WithKept returns a copy of the edit that has the stored value in place of each REDACTED. stored is zero for a new
+// channel. It fails if a place has no stored value, or if an emitter keeps a value but changes its URL. The error has
+// the form of Validate's, and quotes no value.
+func (c *Channel) WithKept(stored *Channel) (Channel, error) {
+	out, p := c.clone(), &problems{}
+	for _, e := range out.Emitters {
+		if e.Webhook == nil || len(e.Webhook.keptFields()) == 0 {
+			continue
+		}
+		var old *Webhook
+		if i := slices.IndexFunc(stored.Emitters, func(s Emitter) bool { return s.Name == e.Name }); i >= 0 {
+			old = stored.Emitters[i].Webhook
+		}
+		e.Webhook.keep(p, joinPath("emitters", e.Name)+".webhook.", old)
+	}
+	return out, errors.Join(p.list...)
+}
+
+const nothingToKeep = "has " + redacted + ", but no value is stored at this place; use the real value or a reference"
+
+// keep fills in the values of old, which is nil for a new webhook. path ends with a dot.
+func (w *Webhook) keep(p *problems, path string, old *Webhook) {
+	fields := w.keptFields()
+	if old == nil {
+		for _, field := range fields {
+			p.add(path+field, nothingToKeep)
+		}
+		return
+	}
+	if w.URL = withKeptQuery(w.URL, old.URL); w.URL != old.URL {
+		p.add(path+"url", "differs from the stored URL, so the emitter cannot keep a value; replace %s in %s by the real value or a reference",
+			redacted, strings.Join(fields, ", "))
+		return
+	}
+	w.Headers = maps.Clone(w.Headers)
+	for _, name := range sortedKeys(w.Headers) {
+		switch value, ok := old.Headers[name]; {
+		case w.Headers[name] != redacted:
+		case ok:
+			w.Headers[name] = value
+		default:
+			p.add(path+"headers["+name+"]", nothingToKeep)
+		}
+	}
+}
+
+// withKeptQuery restores each parameter that is still as redactQuery has shown it, and in the same place.
+func withKeptQuery(address, stored string) string {
+	split := func(address string) []string {
+		_, query, _ := strings.Cut(address, "?")
+		return strings.Split(query, "&")
+	}
+	base, _, hasQuery := strings.Cut(address, "?")
+	params, shown, values := split(address), split(redactQuery(stored)), split(stored)
+	if !hasQuery || len(params) != len(shown) {
+		return address
+	}
+	for i := range params {
+		if params[i] == shown[i] {
+			params[i] = values[i]
+		}
+	}
+	return base + "?" + strings.Join(params, "&")
+}
+
+// EditDiff is Diff(stored, full) for the author of an edit, where full is the result of WithKept. It takes the values
+// from the Redacted form of stored and from the edit, so it cannot show a kept or a former secret.
+func EditDiff(stored, edit, full *Channel) []Change {
+	changed := map[string]bool{}
+	for _, c := range Diff(stored, full) {
+		changed[c.Path] = true
+	}
+	return slices.DeleteFunc(Diff(redactedOrNil(stored), edit), func(c Change) bool { return !changed[c.Path] })
+}

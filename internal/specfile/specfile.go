@@ -1,0 +1,32 @@
+// Package specfile converts between a channel as the API has it, in JSON, and the YAML file that people edit. It also
+// finds the line of that file for each mistake that the parser or a node reports.
+//
+// The file has the form that "penstock channel apply" takes: a list under the key channels. Package spec parses it.
+package specfile
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"penstock/internal/spec"
+)
+
+// ToJSON converts a file with one channel to the body of a PUT. It validates all but the filters, which only a node or
+// package filter can compile. REDACTED stays as it is. Pass the text of an error to Mistakes.
+//
+// A hostile file can take 128 MiB and a few seconds of one core. So a server calls ToJSON only for admins, and limits
+// the concurrent calls.
+func ToJSON(file []byte) (name string, body json.RawMessage, err error) {
+	channels, err := spec.ParseYAML(file)
+	if err != nil {
+		return "", nil, err
+	}
+	if len(channels) != 1 {
+		return "", nil, fmt.Errorf("the file has %d channels, want one", len(channels))
+	}
+	c := &channels[0]
+	if err := c.ValidateEdit(); err != nil { // JSON would hide some mistakes, such as an empty list of types
+		return c.Name, nil, err
+	}
+	return c.Name, c.Canonical(), nil
+}
