@@ -49,6 +49,7 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 			got, err := w.control.Inspect(t.Context(), c.seq, c.key)
 			require.NoError(t, err)
 			require.Equal(t, []any{c.behind, c.response, c.held, "slow down"}, []any{got.Behind, got.Response.For(true), got.KeyHeld > 48*time.Second, got.LastFailure}, c)
+			require.Equal(t, c.seq <= 2, len(got.Failures) == 1 && got.Failures[0].Status == 429, "only the failed batch has failures: %v", c)
 		}
 		require.Equal(t, Outcome{
 			First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: w.began, Class: delivery.ClassTransient, Status: 429, Reason: "slow down",

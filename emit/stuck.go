@@ -40,6 +40,8 @@ type Waiting struct {
 	Behind uint64 `json:"behind,omitempty"`
 	// Response is the start of the last answer to that batch, or else to its own. It may quote the event.
 	Response foreign.Text `json:"response,omitzero"`
+	// Failures are the latest failed attempts at its own batch, oldest first.
+	Failures []delivery.Attempt `json:"failures,omitempty"`
 	// KeyHeld is the remaining time for which the destination has rate-limited its key.
 	KeyHeld time.Duration `json:"key_held,omitempty"`
 	// Pace is the number of requests per second to which refusals have slowed the emitter, or 0.
@@ -77,6 +79,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		Pace: status.Pace, BreakerOpen: status.Open, OutOfRoom: r.loan.refused,
 		LastFailure: r.failures.reason, Held: r.letters.cause,
 	}
+	w.Failures = slices.Clone(own.history)
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {
 		head, w.Behind = before, before.first

@@ -1,5 +1,14 @@
 package apitype
 
+import "encoding/json"
+
+// Event is the event at one position.
+type Event struct {
+	ExplainedEvent
+	// CloudEvent is the event itself, in the JSON event format. Only consumers of the channel get it.
+	CloudEvent json.RawMessage `json:"event,omitempty"`
+}
+
 // Explained describes the events with one id.
 type Explained struct {
 	Events []ExplainedEvent `json:"events"`
@@ -19,6 +28,11 @@ type ExplainedEvent struct {
 	// Readable is false once the log no longer holds the event. Its deliveries are then resolved.
 	Readable   bool       `json:"readable"`
 	Deliveries []Delivery `json:"deliveries"`
+
+	// These are set while the event is readable.
+	Type string `json:"type,omitempty"`
+	Key  string `json:"key,omitempty"`  // the order key
+	Size int    `json:"size,omitempty"` // of the data, in bytes
 }
 
 // Delivery is one event at one emitter.
@@ -40,6 +54,13 @@ type Delivery struct {
 	// LastResponse is shown to consumers only, because it may quote the event.
 	LastResponse string   `json:"last_response,omitempty"`
 	WaitsFor     *Blocker `json:"waits_for,omitempty"`
+
+	// FirstFailure is the time of the first failed attempt, if it is still known.
+	FirstFailure string `json:"first_failure,omitempty"`
+	// Failures are the latest failed attempts and replays that are still known, oldest first. Attempts may count more.
+	Failures []Failure `json:"failures,omitempty"`
+	// DeadLetteredAt is set if the delivery is or was dead or poison.
+	DeadLetteredAt string `json:"dead_lettered_at,omitempty"`
 }
 
 // Blocker is the earlier event that blocks the order key of a pending delivery.

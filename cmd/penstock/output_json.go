@@ -100,6 +100,10 @@ type deliveryJSON struct {
 	DeadLetterID string           `json:"dead_letter_id"`
 	LastResponse string           `json:"last_response,omitempty"`
 	WaitsFor     *apitype.Blocker `json:"waits_for,omitempty"`
+
+	FirstFailure   string            `json:"first_failure,omitempty"`
+	Failures       []apitype.Failure `json:"failures,omitempty"`
+	DeadLetteredAt string            `json:"dead_lettered_at,omitempty"`
 }
 
 type letterJSON struct {

@@ -119,9 +119,7 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) apitype.Dead
 	out := deadLetterOf(d)
 	mayRead := a.mayConsume(r, d.Channel)
 	for _, t := range a.deps.DeadLetters.Attempts(r.Context(), d) {
-		out.Failures = append(out.Failures, apitype.Failure{
-			At: apitype.Timestamp(t.At.UnixNano()), Class: t.Class, Status: t.Status, Error: t.Error, Response: t.Response.For(mayRead),
-		})
+		out.Failures = append(out.Failures, t.For(mayRead))
 	}
 	ch, ok := a.deps.Machine.ChannelByIndex(d.ChannelIndex)
 	it, err := a.deps.Reader.At(d.ChannelIndex, d.Position)

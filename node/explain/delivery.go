@@ -16,7 +16,7 @@ import (
 	"penstock/node/storage/logread"
 )
 
-func (s *Service) explainDeliveries(ctx context.Context, f found) []apitype.Delivery {
+func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []apitype.Delivery {
 	out := []apitype.Delivery{}
 	for _, em := range s.machine.Emitters() {
 		if em.ChannelIndex == f.channel.Index {
@@ -30,6 +30,11 @@ func (s *Service) explainDeliveries(ctx context.Context, f found) []apitype.Deli
 			open = append(open, &resolved{emitter: em, answer: &out[i]})
 		}
 	}
+	if q.Scan > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, q.Scan)
+		defer cancel()
+	}
 	s.explainResolved(ctx, f, open)
 	for _, r := range open { // the discard of a stuck batch is no outcome, and neither is the progress of a job
 		switch closed := s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result; {
@@ -39,6 +44,8 @@ func (s *Service) explainDeliveries(ctx context.Context, f found) []apitype.Deli
 			r.answer.State, r.answer.Next = "filtered", nextFiltered
 		case closed == delivery.Replayed && r.answer.State == "discarded":
 			r.answer.State, r.answer.Next = "delivered", "nothing: a replay job delivered it"
+		case closed == delivery.Replayed && r.answer.State == stateResolved:
+			r.answer.State, r.answer.Next = "delivered", "nothing: a replay delivered it"
 		}
 	}
 	return out
@@ -68,6 +75,7 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 	}
 	d.State, d.DeadLetterID, d.Attempts, d.BatchID = l.State, l.ID, l.Attempts, l.BatchID
 	d.LastClass, d.LastStatus, d.LastReason, d.LastAttempt = l.Class.String(), int(l.Status), l.Reason, apitype.Timestamp(l.At)
+	d.DeadLetteredAt = apitype.Timestamp(l.Stamp)
 	keeper := cmp.Or(em.Owner, "the next owner")
 	switch {
 	case em.Paused:
@@ -97,7 +105,7 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	r, tried := s.machine.Retry(em.EmitterRef, run.First)
 	if tried {
 		d.Attempts, d.LastClass, d.LastStatus, d.LastReason = r.Attempts, r.Class.String(), int(r.Status), r.Reason
-		d.LastAttempt = apitype.Timestamp(r.LastFailed)
+		d.FirstFailure, d.LastAttempt = apitype.Timestamp(r.FirstFailed), apitype.Timestamp(r.LastFailed)
 	}
 	if l, stuck := s.machine.StuckAt(em.EmitterRef, f.seq); stuck {
 		d.DeadLetterID = l.ID

@@ -3,11 +3,13 @@ package explain
 import (
 	"context"
 	"errors"
+	"time"
 
 	"penstock/client/apitype"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/storage/logread"
 )
 
@@ -21,9 +23,10 @@ var (
 	ErrUnfinished = errors.New("the event was not found before the search reached the deadline or a lost log entry")
 )
 
-// Owners asks the owner of an emitter about a pending delivery. See deadletter.Service.
+// Owners asks the owner of an emitter about a pending delivery or a dead letter. See deadletter.Service.
 type Owners interface {
 	Inspect(ctx context.Context, owner string, ref delivery.EmitterRef, seq, orderKey uint64) (emit.Waiting, error)
+	Attempts(ctx context.Context, d fsm.DeadLetter) []deadletter.Attempt
 }
 
 // Service explains events. It is safe for concurrent use.
@@ -47,6 +50,8 @@ type Query struct {
 	// MayConsume reports whether the caller may read a channel's events. Only such a caller sees a destination's
 	// response, because the response may quote the event. It is required.
 	MayConsume func(channel string) bool
+	// Scan, unless it is 0, limits the scan of the log for the outcomes of one event's resolved deliveries.
+	Scan time.Duration
 }
 
 // Event describes up to 20 events that match q. It looks in the dedup table first. For older events and for ids that
@@ -76,10 +81,11 @@ func (s *Service) Event(ctx context.Context, q Query) (out apitype.Explained, er
 func (s *Service) describe(ctx context.Context, q Query, f found) apitype.ExplainedEvent {
 	e := apitype.ExplainedEvent{
 		ID: q.ID, Source: f.event.Source, Channel: f.channel.Name, Position: apitype.Position(f.pos),
-		AcceptedAt: apitype.Timestamp(f.stamp), Readable: f.readable, Deliveries: s.explainDeliveries(ctx, f),
+		AcceptedAt: apitype.Timestamp(f.stamp), Readable: f.readable, Deliveries: s.explainDeliveries(ctx, q, f),
 	}
 	if f.readable {
 		e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
+		e.Type, e.Key, e.Size = f.event.Type, f.event.OrderKey(), len(f.event.Data)
 	}
 	s.askOwners(ctx, q, f, e.Deliveries)
 	return e

@@ -14,6 +14,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 )
@@ -34,6 +35,8 @@ type silentOwners struct{}
 func (silentOwners) Inspect(context.Context, string, delivery.EmitterRef, uint64, uint64) (emit.Waiting, error) {
 	return emit.Waiting{}, errors.New("no answer")
 }
+
+func (silentOwners) Attempts(context.Context, fsm.DeadLetter) []deadletter.Attempt { return nil }
 
 func orders() spec.Channel {
 	return spec.Channel{Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(time.Hour)}}

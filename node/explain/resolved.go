@@ -7,7 +7,6 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
 	"penstock/internal/delivery"
 )
 
@@ -18,6 +17,8 @@ type resolved struct {
 	// epoch is the highest epoch seen so far in the scan. The state machine refused outcomes with a lower one.
 	epoch uint64
 	done  bool
+	// fromStart means that the scan sees all outcomes. The first ones of a carried event may be deleted.
+	fromStart bool
 }
 
 // explainResolved scans the log for outcomes, because the state machine only counts resolved deliveries.
@@ -27,28 +28,55 @@ func (s *Service) explainResolved(ctx context.Context, f found, open []*resolved
 	if err != nil {
 		return
 	}
+	for _, r := range open {
+		r.fromStart = f.pos.Index >= first
+	}
 	left := len(open)
 	for index := max(f.pos.Index, first); index <= applied && left > 0; index++ {
-		if cores.Step(ctx) != nil {
-			for _, r := range open {
-				if !r.done {
-					r.answer.Next = "nothing: it is resolved; its outcome was not found within the deadline"
-				}
+		e, err := s.reader.Step(ctx, index)
+		if err != nil {
+			if ctx.Err() != nil {
+				outOfTime(open)
 			}
 			return
 		}
-		e, err := s.reader.Step(ctx, index)
-		if err != nil {
-			return
-		}
 		for _, c := range e.Commands {
-			left -= s.outcomesIn(ctx, c, f.seq, open)
+			left -= s.outcomesIn(ctx, c, e.Stamp, f.seq, open)
 		}
 	}
 }
 
+// outOfTime takes back what the scan has assumed. A dead letter that it has seen may have been replayed later.
+func outOfTime(open []*resolved) {
+	for _, r := range open {
+		if !r.done {
+			r.answer.State, r.answer.Next = stateResolved, "nothing: it is resolved; its outcome was not found within the deadline"
+		}
+	}
+}
+
+// maxFailures limits the failures that a scan keeps of one delivery.
+const maxFailures = 16
+
+// note adds an outcome to the delivery's timeline. stamp is that of the outcome's entry. The log has only the last of
+// the attempts that one outcome counts, and no response.
+func (r *resolved) note(o command.Outcome, stamp int64) {
+	d := r.answer
+	if o.Kind == delivery.Dead || o.Kind == delivery.Poison {
+		d.DeadLetteredAt = apitype.Timestamp(stamp)
+	}
+	if o.Attempts == 0 || o.Class == delivery.ClassNone {
+		return
+	}
+	f := apitype.Failure{At: apitype.Timestamp(o.At), Class: o.Class.String(), Status: int(o.Status), Error: o.Reason}
+	if r.fromStart && d.FirstFailure == "" {
+		d.FirstFailure = f.At
+	}
+	d.Failures = append(d.Failures[max(0, len(d.Failures)+1-maxFailures):], f)
+}
+
 // outcomesIn applies one command to the deliveries, and returns how many of them it finished.
-func (s *Service) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (finished int) {
+func (s *Service) outcomesIn(ctx context.Context, c []byte, stamp int64, seq uint64, open []*resolved) (finished int) {
 	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign && kind != command.KindVerdicts {
 		return 0
 	}
@@ -67,6 +95,7 @@ func (s *Service) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*
 			}
 		case command.Outcomes:
 			if o, ok := r.outcome(cmd, seq); ok {
+				r.note(o, stamp)
 				if r.done = s.explainOutcome(ctx, o, seq, r.emitter, r.answer); r.done {
 					finished++
 				}

@@ -8,21 +8,42 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/cores"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/storage/logread"
 )
 
 // askOwnersWithin limits the wait for all owners of one event's deliveries.
 const askOwnersWithin = 2 * time.Second
 
-// askOwners calls explainWaiting for each pending delivery whose emitter should be running.
+// askOwners adds the owner's view of each dead letter, and of each pending delivery whose emitter should be running.
 func (s *Service) askOwners(ctx context.Context, q Query, f found, deliveries []apitype.Delivery) {
 	ctx, cancel := context.WithTimeout(ctx, askOwnersWithin)
 	defer cancel()
 	for i := range deliveries {
 		d := &deliveries[i]
-		if em, ok := s.machine.EmitterNamed(f.channel.Index, d.Emitter); ok && d.State == "pending" && em.Owner != "" && !em.Paused {
+		switch em, ok := s.machine.EmitterNamed(f.channel.Index, d.Emitter); {
+		case !ok || em.Owner == "":
+		case d.State == fsm.StateDead || d.State == fsm.StatePoison:
+			s.explainRecord(ctx, q, f, em, d)
+		case d.State == "pending" && !em.Paused:
 			s.explainWaiting(ctx, q, f, em, d)
 		}
+	}
+}
+
+// explainRecord adds the failures in the owner's record of a dead letter.
+func (s *Service) explainRecord(ctx context.Context, q Query, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
+	letter, ok := s.machine.DeadLetterOf(em.EmitterRef, f.seq)
+	if !ok || ctx.Err() != nil {
+		return
+	}
+	cores.Leave(ctx)
+	consumer := q.MayConsume(em.Channel)
+	for _, a := range s.owners.Attempts(ctx, letter) {
+		if !a.FirstFailed.IsZero() {
+			d.FirstFailure = apitype.Timestamp(a.FirstFailed.UnixNano())
+		}
+		d.Failures = append(d.Failures, a.For(consumer))
 	}
 }
 
@@ -38,7 +59,11 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	if err != nil || cores.Step(ctx) != nil {
 		return
 	}
-	response := w.Response.For(q.MayConsume(em.Channel))
+	consumer := q.MayConsume(em.Channel)
+	for _, a := range w.Failures {
+		d.Failures = append(d.Failures, deadletter.AttemptOf(a).For(consumer))
+	}
+	response := w.Response.For(consumer)
 	if w.Behind == 0 {
 		d.LastResponse = response
 	} else if b := s.blocker(ctx, em, w.Behind); b != nil {

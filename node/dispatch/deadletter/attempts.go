@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/internal/foreign"
 )
 
@@ -23,6 +25,20 @@ type Attempt struct {
 	Status   int          `json:"status,omitempty"`
 	Error    string       `json:"error"`
 	Response foreign.Text `json:"response,omitzero"` // the beginning of the destination's answer
+	// FirstFailed is set in the oldest attempt of a record. It is before At if the record has forgotten older attempts.
+	FirstFailed time.Time `json:"first_failed,omitzero"`
+}
+
+// AttemptOf converts an attempt as an emitter remembers it.
+func AttemptOf(a delivery.Attempt) Attempt {
+	return Attempt{At: a.At, Class: a.Class.String(), Status: a.Status, Error: a.Reason, Response: a.Body}
+}
+
+// For describes the attempt for the API. Only a consumer of the channel gets the response.
+func (a Attempt) For(consumer bool) apitype.Failure {
+	return apitype.Failure{
+		At: apitype.Timestamp(a.At.UnixNano()), Class: a.Class, Status: a.Status, Error: a.Error, Response: a.Response.For(consumer),
+	}
 }
 
 // Attempts returns the attempts stored in the owner's volume, oldest first. It returns nil if the owner does not
@@ -59,7 +75,10 @@ func attemptsIn(v *dlq.Volume, id string) []Attempt {
 	}
 	all := make([]Attempt, len(r.Attempts))
 	for i, a := range r.Attempts {
-		all[i] = Attempt{At: a.At, Class: a.Class.String(), Status: a.Status, Error: a.Reason, Response: a.Body}
+		all[i] = AttemptOf(a)
+	}
+	if len(all) > 0 {
+		all[0].FirstFailed = r.FirstFailedAt
 	}
 	return all
 }
