@@ -40,7 +40,7 @@ func prometheus(t *testing.T) string {
 }
 
 // A real Prometheus with a viewer's token scrapes a node that has delivered, dead-lettered and replayed events. It must
-// find each metric of docs/reference/metrics.md with the documented type.
+// find each metric of docs/reference/metrics.md with the documented type, and have data for each query of the dashboard.
 func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -100,6 +100,13 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 			return fmt.Errorf("%s", strings.Join(missing, "\n"))
 		}
 		return nil
+	})
+
+	sent := 1
+	requireDashboardData(t, addr, func() error {
+		_, err := c.Send(ctx, "orders", batch("w", sent, 1), batchType, client.SendOptions{})
+		sent++
+		return err
 	})
 }
 
