@@ -111,7 +111,7 @@ var arrows = []arrow{
 	{"emit", base},
 	{"dlq", base},
 
-	// Inside node: api -> {ingest, explain} -> dispatch -> storage.
+	// Inside node: api -> {ingest, explain, search} -> dispatch -> storage.
 	{"node/access", middle},
 	{"node/audit", middle},
 	{"node/config", with(middle, "node/access")},
@@ -121,7 +121,8 @@ var arrows = []arrow{
 	{"node/dispatch", with(nodeBase, "node/storage")},
 	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
-	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain")},
+	{"node/search", with(nodeBase, "node/storage", "node/dispatch")},
+	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain", "node/search")},
 	{"node", middle},
 
 	{"cmd", with(middle, "node", "client", "deploy/helm")},
@@ -196,7 +197,7 @@ func TestIngestAndExplainKnowNoHTTP(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range sources(t) {
 		// A webhook's signature lies in its headers, and DynamoDB is called over HTTP.
-		if s.test || !under(s.dir, "node/ingest", "node/explain") || under(s.dir, "node/ingest/inbound", "node/ingest/offsets/dynamo") {
+		if s.test || !under(s.dir, "node/ingest", "node/explain", "node/search") || under(s.dir, "node/ingest/inbound", "node/ingest/offsets/dynamo") {
 			continue
 		}
 		seen[s.dir] = true

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"strconv"
 	"time"
 
 	"penstock/client/apitype"
@@ -89,15 +88,4 @@ func (c *Client) probe(ctx context.Context, path string) error {
 		return err
 	}
 	return resp.Body.Close()
-}
-
-// Audit returns up to limit records, newest first. openOnly selects those without an outcome.
-func (c *Client) Audit(ctx context.Context, limit int, openOnly bool) ([]apitype.AuditRecord, error) {
-	q := url.Values{"order": {"newest"}, "limit": {strconv.Itoa(limit)}}
-	if openOnly {
-		q.Set("open", "1")
-	}
-	var out apitype.AuditPage
-	err := c.read(ctx, path("audit"), q, &out)
-	return out.Records, err
 }

@@ -124,6 +124,9 @@ type AuditQuery struct {
 	Newest   bool   // return the newest records, newest first; After still applies
 	OpenOnly bool   // only records without an outcome
 	Action   string // only this action, or this prefix with a trailing *; "" matches all
+	Before   uint64 // records below this number; 0 means no bound
+	// Match, unless it is nil, selects further. It runs under the read lock, like the function of ScanAudit.
+	Match func(*AuditRecord) bool
 }
 
 // Audit returns the matching records, oldest first unless q.Newest is set.
@@ -138,10 +141,14 @@ func (m *Machine) Audit(q AuditQuery) []AuditRecord {
 	if found {
 		from++
 	}
-	records = records[from:]
+	to := len(records)
+	if q.Before > 0 {
+		to, _ = m.mu.audit.find(q.Before)
+	}
+	records = records[from:max(from, to)]
 	var all []AuditRecord
 	take := func(r *AuditRecord) bool {
-		if (!q.OpenOnly || r.Open) && matches(q.Action, r.Action) {
+		if (!q.OpenOnly || r.Open) && matches(q.Action, r.Action) && (q.Match == nil || q.Match(r)) {
 			c := *r
 			c.Targets = slices.Clone(r.Targets)
 			all = append(all, c)

@@ -37,6 +37,7 @@ import (
 	"penstock/node/ingest/offsets"
 	"penstock/node/ingest/offsets/dynamo"
 	"penstock/node/ingest/source"
+	"penstock/node/search"
 	"penstock/node/storage"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/logread"
@@ -282,7 +283,8 @@ func (n *Node) openAPI() {
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage, InDataDir: n.sinkDeps().InDataDir,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: reader, Log: n.wal, Ready: n.ready,
 		Ingest: n.ingest, Explain: explain.New(n.machine, reader, n.deadLetters), Cores: n.cores,
-		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
+		Search: search.New(n.machine, reader, n.filters),
+		Jobs:   n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Plugins: n.plugins, Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})

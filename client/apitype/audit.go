@@ -24,8 +24,9 @@ type AuditRecord struct {
 }
 
 // AuditPage is a part of the audit trail. Next is the value of ?after= for the next page. It is set only in a full
-// page that lists the oldest record first.
+// page that lists the oldest record first. A full page that lists the newest first has Before, the value of ?before=.
 type AuditPage struct {
 	Next    uint64        `json:"next,omitempty"`
+	Before  uint64        `json:"before,omitempty"`
 	Records []AuditRecord `json:"records"`
 }

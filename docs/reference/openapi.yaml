@@ -52,6 +52,10 @@ paths:
           schema:
             type: string
         - in: query
+          name: before
+          schema:
+            type: string
+        - in: query
           name: limit
           schema:
             type: string
@@ -65,6 +69,18 @@ paths:
             type: boolean
         - in: query
           name: action
+          schema:
+            type: string
+        - in: query
+          name: actor
+          schema:
+            type: string
+        - in: query
+          name: target
+          schema:
+            type: string
+        - in: query
+          name: result
           schema:
             type: string
         - in: query
@@ -335,6 +351,39 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/channels/{channel}/events/{position}:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: path
+          name: position
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: scan
+          schema:
+            type: string
+        - in: query
+          name: stale
+          schema:
+            type: boolean
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Event'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
   /v1/channels/{channel}/inbound:
     post:
       parameters:
@@ -432,6 +481,66 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Offset'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/channels/{channel}/search:
+    get:
+      description: Needs consumer.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: type
+          schema:
+            type: string
+        - in: query
+          name: key
+          schema:
+            type: string
+        - in: query
+          name: id
+          schema:
+            type: string
+        - in: query
+          name: filter
+          schema:
+            type: string
+        - in: query
+          name: since
+          schema:
+            type: string
+        - in: query
+          name: until
+          schema:
+            type: string
+        - in: query
+          name: limit
+          schema:
+            type: string
+        - in: query
+          name: before
+          schema:
+            type: string
+        - in: query
+          name: after
+          schema:
+            type: string
+        - in: query
+          name: stale
+          schema:
+            type: boolean
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/SearchResult'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1233,6 +1342,21 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/whoami:
+    get:
+      description: Needs a valid credential.
+      parameters: []
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Caller'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
 components:
   responses:
     Problem:
@@ -1312,6 +1436,9 @@ components:
       type: object
     AuditPage:
       properties:
+        before:
+          format: int64
+          type: integer
         next:
           format: int64
           type: integer
@@ -1374,6 +1501,21 @@ components:
           type: string
         state:
           type: string
+      type: object
+    Caller:
+      properties:
+        credential:
+          type: string
+        expires_at:
+          type: string
+        name:
+          type: string
+        open_node:
+          type: boolean
+        roles:
+          items:
+            $ref: '#/components/schemas/HeldRole'
+          type: array
       type: object
     Change:
       properties:
@@ -1627,11 +1769,19 @@ components:
           type: string
         dead_letter_id:
           type: string
+        dead_lettered_at:
+          type: string
         emitter:
           type: string
         epoch:
           format: int64
           type: integer
+        failures:
+          items:
+            $ref: '#/components/schemas/Failure'
+          type: array
+        first_failure:
+          type: string
         last_attempt:
           type: string
         last_class:
@@ -1665,6 +1815,35 @@ components:
         suffrage:
           type: string
       type: object
+    Event:
+      properties:
+        accepted_at:
+          type: string
+        channel:
+          type: string
+        deliveries:
+          items:
+            $ref: '#/components/schemas/Delivery'
+          type: array
+        event: {}
+        id:
+          type: string
+        key:
+          type: string
+        position:
+          type: string
+        readable:
+          type: boolean
+        size:
+          format: int64
+          type: integer
+        source:
+          type: string
+        type:
+          type: string
+        webhook_id:
+          type: string
+      type: object
     Explained:
       properties:
         events:
@@ -1686,11 +1865,18 @@ components:
           type: array
         id:
           type: string
+        key:
+          type: string
         position:
           type: string
         readable:
           type: boolean
+        size:
+          format: int64
+          type: integer
         source:
+          type: string
+        type:
           type: string
         webhook_id:
           type: string
@@ -1709,6 +1895,13 @@ components:
           format: int64
           type: integer
       type: object
+    FilterFailure:
+      properties:
+        position:
+          type: string
+        reason:
+          type: string
+      type: object
     Finding:
       properties:
         detail:
@@ -1721,6 +1914,28 @@ components:
           type: string
         warning:
           type: boolean
+      type: object
+    FoundEvent:
+      properties:
+        accepted_at:
+          type: string
+        id:
+          type: string
+        key:
+          type: string
+        position:
+          type: string
+        preview:
+          type: string
+        size:
+          format: int64
+          type: integer
+        source:
+          type: string
+        subject:
+          type: string
+        type:
+          type: string
       type: object
     GapDecision:
       properties:
@@ -1736,6 +1951,19 @@ components:
         node_id:
           type: string
         status:
+          type: string
+      type: object
+    HeldRole:
+      properties:
+        channels:
+          items:
+            type: string
+          type: array
+        except:
+          items:
+            type: string
+          type: array
+        role:
           type: string
       type: object
     Job:
@@ -2151,6 +2379,39 @@ components:
           format: int64
           type: integer
         k:
+          format: int64
+          type: integer
+      type: object
+    SearchResult:
+      properties:
+        events:
+          items:
+            $ref: '#/components/schemas/FoundEvent'
+          type: array
+        examined:
+          format: int64
+          type: integer
+        filter_failures:
+          format: int64
+          type: integer
+        first_index:
+          format: int64
+          type: integer
+        from_index:
+          format: int64
+          type: integer
+        newest_filter_failure:
+          $ref: '#/components/schemas/FilterFailure'
+        next:
+          type: string
+        partly_deleted:
+          type: boolean
+        reached_at:
+          type: string
+        reached_index:
+          format: int64
+          type: integer
+        to_index:
           format: int64
           type: integer
       type: object

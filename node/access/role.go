@@ -79,13 +79,15 @@ func join(roles []Role) string {
 type Need struct {
 	Any  []Role `json:"any,omitempty"`
 	Also []Role `json:"also,omitempty"`
+	// Credential requires a valid credential, even without a role. A role implies it.
+	Credential bool `json:"credential,omitempty"`
 }
 
 // NeedAny requires one of the roles.
 func NeedAny(roles ...Role) Need { return Need{Any: roles} }
 
-// Public reports whether no role is required.
-func (n Need) Public() bool { return len(n.Any) == 0 && len(n.Also) == 0 }
+// Public reports whether nothing is required.
+func (n Need) Public() bool { return len(n.Any) == 0 && len(n.Also) == 0 && !n.Credential }
 
 // Privileged reports whether an operator or an admin is required.
 func (n Need) Privileged() bool {
@@ -96,6 +98,9 @@ func (n Need) Privileged() bool {
 func (n Need) String() string {
 	if n.Public() {
 		return "nothing"
+	}
+	if len(n.Any)+len(n.Also) == 0 {
+		return "a valid credential"
 	}
 	s := strings.ReplaceAll(join(n.Any), ", ", " or ")
 	for _, r := range n.Also {

@@ -95,6 +95,9 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 var mayDo = map[string]string{
 	"POST /v1/channels/{channel}/events":                      "producer",
 	"GET /v1/channels/{channel}/events":                       "consumer",
+	"GET /v1/channels/{channel}/events/{position}":            "viewer operator admin",
+	"GET /v1/channels/{channel}/search":                       "consumer",
+	"GET /v1/whoami":                                          "producer consumer viewer operator admin other denied",
 	"GET /v1/channels/{channel}/ledger":                       "viewer operator admin",
 	"GET /v1/channels/{channel}/sources":                      "viewer operator admin",
 	"GET /v1/channels/{channel}/offsets":                      "producer consumer viewer operator admin",
@@ -193,7 +196,7 @@ func matrixOf(routes []route) string {
 		for _, role := range access.Roles {
 			mark := ""
 			switch gives := func(want access.Role) bool { return slices.Contains(r.need.Any, want) }; {
-			case r.need.Public():
+			case r.need.Public(), r.need.Credential:
 				mark = "x"
 			case len(r.need.Also) > 0:
 				if gives(role) || slices.Contains(r.need.Also, role) {

@@ -32,6 +32,7 @@ import (
 	"penstock/node/dispatch/job"
 	"penstock/node/explain"
 	"penstock/node/ingest"
+	"penstock/node/search"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
 	"penstock/wal"
@@ -81,6 +82,7 @@ type Deps struct {
 	Machine  *fsm.Machine
 	Ingest   *ingest.Service
 	Explain  *explain.Service
+	Search   *search.Service
 	Cores    *cores.Cores    // for CPU-heavy work
 	Reader   *logread.Reader // with the older entries of other members
 	Log      LogStats

@@ -105,7 +105,11 @@ func (a clusterAPI) listAudit(r *http.Request) (none list[apitype.AuditPage], _ 
 		return none, prob
 	}
 	page, records := apitype.AuditPage{Records: []apitype.AuditRecord{}}, a.deps.Machine.Audit(q)
-	if len(records) == q.Limit && !q.Newest {
+	switch {
+	case len(records) < q.Limit:
+	case q.Newest:
+		page.Before = records[q.Limit-1].Seq
+	default:
 		page.Next = records[q.Limit-1].Seq
 	}
 	return listOf(page, records, audit.RecordOf), nil
@@ -114,7 +118,11 @@ func (a clusterAPI) listAudit(r *http.Request) (none list[apitype.AuditPage], _ 
 func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {
 	v := r.URL.Query()
 	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: isOn(r, "open"), Action: v.Get("action")}
+	q.Match = audit.Filter{Actor: v.Get("actor"), Target: v.Get("target"), Result: v.Get("result")}.Matches
 	var err error
+	if q.Before, err = strconv.ParseUint(cmp.Or(v.Get("before"), "0"), 10, 64); err != nil {
+		return q, badRequest(fmt.Sprintf("before %.64q: want the seq of a record", v.Get("before")))
+	}
 	if q.After, err = strconv.ParseUint(cmp.Or(v.Get("after"), "0"), 10, 64); err != nil {
 		return q, badRequest(fmt.Sprintf("after %.64q: want the seq of a record", v.Get("after")))
 	}

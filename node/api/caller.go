@@ -30,6 +30,10 @@ func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*cal
 // actorOf returns the caller's name for the audit trail.
 func actorOf(r *http.Request) string { return callerOf(r.Context()).Name }
 
+func (a *backend) whoami(r *http.Request) (apitype.Caller, *problem) {
+	return a.deps.Access.Describe(callerOf(r.Context()).Actor), nil
+}
+
 // allowed checks the route's requirement against the current token file and time.
 func (c *caller) allowed() error { return c.auth.Allow(c.Actor, c.need, c.channel) }
 

@@ -1,12 +1,17 @@
 package api
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"penstock/client/apitype"
+	"penstock/event"
 	"penstock/node/explain"
+	"penstock/node/storage/logread"
 )
 
 // explain searches for an event until the request's deadline.
@@ -36,4 +41,47 @@ func (a channelAPI) explain(r *http.Request) (none list[apitype.Explained], _ *p
 		return none, readProblem(err)
 	}
 	return listOf(apitype.Explained{Events: []apitype.ExplainedEvent{}, Incomplete: out.Incomplete}, out.Events, itself), nil
+}
+
+// eventAt explains the event at a position. Its scan for outcomes is short by default, because a person waits for it.
+func (a channelAPI) eventAt(r *http.Request) (none apitype.Event, _ *problem) {
+	p, err := event.ParsePosition(r.PathValue("position"))
+	if err != nil {
+		return none, badRequest(fmt.Sprintf("position %.64q: want INDEX.ORD, such as 1207.0", r.PathValue("position")))
+	}
+	q := explain.Query{MayConsume: func(channel string) bool { return a.mayConsume(r, channel) }}
+	scan := cmp.Or(r.URL.Query().Get("scan"), "200ms")
+	if q.Scan, err = time.ParseDuration(scan); err != nil || q.Scan <= 0 {
+		return none, badRequest(fmt.Sprintf("scan %.64q: want a duration with a unit, such as 5s", scan))
+	}
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+	if prob := a.fresh(ctx, r); prob != nil {
+		return none, prob
+	}
+	ch, prob := a.localChannel(r.PathValue("channel"))
+	if prob != nil {
+		return none, prob
+	}
+	if prob := waitForCore(ctx); prob != nil {
+		return none, prob
+	}
+	out, err := a.deps.Explain.EventAt(ctx, ch, p, q)
+	switch {
+	case !a.channelExists(ch.Index):
+		return none, deleted()
+	case errors.Is(err, logread.ErrNoEvent):
+		return none, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such event", fmt.Sprintf("channel %s has no event at %s", ch.Name, p))
+	case err != nil:
+		return none, scanProblem(err)
+	}
+	return out, nil
+}
+
+// scanProblem is readProblem for a scan that the request's deadline may end.
+func scanProblem(err error) *problem {
+	if !isBusy(err) && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)) {
+		return newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished", err.Error())
+	}
+	return readProblem(err)
 }

@@ -84,6 +84,7 @@ var (
 	choices = map[string][]string{
 		"detail": onOff, "discard": onOff, "dry_run": onOff, "force": onOff, "open": onOff, "stale": onOff,
 		"order": {"newest", "oldest", ""}, "state": {"dead", "poison", "parked", "retrying", ""},
+		"result": {"success", "failure", "rejected", "timeout", "unknown", ""},
 	}
 )
 

@@ -35,6 +35,7 @@ import (
 	"penstock/node/explain"
 	"penstock/node/ingest"
 	"penstock/node/internal/testbed"
+	"penstock/node/search"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
 )
@@ -88,6 +89,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Secrets: secrets, Ingest: service, Cores: places,
 		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters),
 		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Filters: filters, Logger: log}),
+		Search:       search.New(b.Machine, reader, filters),
 		Alive:        filters.Check,
 		Forecast:     retention.NewForecast(b.Machine, b.Log, 1000),
 		CheckStorage: func(*spec.Channel) error { return nil },

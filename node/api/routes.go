@@ -42,6 +42,7 @@ type route struct {
 // The roles that routes require. Public routes must say so explicitly.
 var (
 	needNothing         = access.Need{}
+	needCredential      = access.Need{Credential: true}
 	needProducer        = access.NeedAny(access.Producer)
 	needConsumer        = access.NeedAny(access.Consumer)
 	needOffsetReader    = access.NeedAny(access.Producer, access.Consumer, access.Viewer) // producers need offsets to resume
@@ -82,6 +83,10 @@ func (a *API) table() []route {
 			body: eventsBody, change: true, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
 		{pattern: "GET /v1/channels/{channel}/events", need: needConsumer, query: q("from", "since", "limit", "wait"),
 			handle: handler{serve: tail.tail, answer: lines}},
+		{pattern: "GET /v1/channels/{channel}/events/{position}", need: needViewer, query: q("scan", "stale"),
+			handle: a.paged(typed(channels.eventAt))},
+		{pattern: "GET /v1/channels/{channel}/search", need: needConsumer, handle: a.paged(typed(channels.search)),
+			query: q("type", "key", "id", "filter", "since", "until", "limit", "before", "after", "stale")},
 		{pattern: "GET /v1/channels/{channel}/ledger", need: needViewer, query: q("stale"), handle: a.paged(typed(channels.ledger))},
 		{pattern: "GET /v1/channels/{channel}/offsets", need: needOffsetReader, query: q("stale"),
 			handle: a.paged(listed(channels.offsets))},
@@ -142,8 +147,9 @@ func (a *API) table() []route {
 		jobs.controlRoute("pause", command.JobPaused),
 		jobs.controlRoute("resume", command.JobRunning),
 		jobs.controlRoute("cancel", command.JobCancelled),
-		{pattern: "GET /v1/audit", need: needOperatorOrAdmin, query: q("after", "limit", "order", "open", "action", "stale"),
-			handle: a.paged(listed(nodes.listAudit))},
+		{pattern: "GET /v1/audit", need: needOperatorOrAdmin, handle: a.paged(listed(nodes.listAudit)),
+			query: q("after", "before", "limit", "order", "open", "action", "actor", "target", "result", "stale")},
+		{pattern: "GET /v1/whoami", need: needCredential, query: q(), handle: typed(a.whoami)},
 	}
 }
 

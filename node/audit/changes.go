@@ -48,8 +48,15 @@ func (a Act) stored() []string {
 
 // splitStored is the inverse of Act.stored.
 func splitStored(action string, stored []string) (targets, changes []string) {
-	if action != ChannelPut && action != ConnectorCheck || len(stored) < 2 {
-		return stored, nil
+	if targets = targetsIn(action, stored); len(targets) == len(stored) {
+		return targets, nil
 	}
-	return stored[:1], strings.Split(strings.Join(stored[1:], ""), "\n")
+	return targets, strings.Split(strings.Join(stored[len(targets):], ""), "\n")
+}
+
+func targetsIn(action string, stored []string) []string {
+	if action == ChannelPut || action == ConnectorCheck {
+		return stored[:min(len(stored), 1)]
+	}
+	return stored
 }

@@ -1,0 +1,47 @@
+package apitype
+
+// SearchResult is one page of a search of a channel's events. A page may be short or empty although more events match.
+// The search has ended only if Next is zero.
+type SearchResult struct {
+	Events []FoundEvent `json:"events"` // newest first
+	// Next is the value of ?before= for the next page.
+	Next Position `json:"next,omitzero"`
+
+	// The search runs from the log index ToIndex down to FromIndex, and has come to ReachedIndex. The ToIndex of a first
+	// page is the value of ?after= that selects the events which have arrived since.
+	FromIndex    uint64 `json:"from_index"`
+	ToIndex      uint64 `json:"to_index"`
+	ReachedIndex uint64 `json:"reached_index"`
+	// Examined counts the events that this page has compared. ReachedAt is when the oldest of them was accepted.
+	Examined  int    `json:"examined"`
+	ReachedAt string `json:"reached_at,omitempty"`
+
+	// FirstIndex is the first readable index. Below it, the search finds only carried events. PartlyDeleted means that
+	// the searched range may have had other events down there.
+	FirstIndex    uint64 `json:"first_index"`
+	PartlyDeleted bool   `json:"partly_deleted"`
+
+	// FilterFailures counts the events of this page for which the filter failed. They are not in Events, but might match.
+	FilterFailures      int            `json:"filter_failures"`
+	NewestFilterFailure *FilterFailure `json:"newest_filter_failure,omitempty"`
+}
+
+// FoundEvent is one result of a search.
+type FoundEvent struct {
+	Position   Position `json:"position"`
+	AcceptedAt string   `json:"accepted_at"`
+	ID         string   `json:"id"`
+	Source     string   `json:"source"`
+	Type       string   `json:"type"`
+	Subject    string   `json:"subject,omitempty"`
+	Key        string   `json:"key,omitempty"` // the order key
+	Size       int      `json:"size"`          // of the data, in bytes
+	// Preview is the start of the data, up to 200 bytes. It is empty if these bytes are not UTF-8.
+	Preview string `json:"preview,omitempty"`
+}
+
+// FilterFailure says why the filter of a search failed for one event.
+type FilterFailure struct {
+	Position Position `json:"position"`
+	Reason   string   `json:"reason"`
+}

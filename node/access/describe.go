@@ -1,0 +1,49 @@
+package access
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+)
+
+// Describe tells an actor who it is and what it may do. Identify must have accepted the actor.
+func (g *Authorizer) Describe(a Actor) apitype.Caller {
+	out := apitype.Caller{Name: a.Name, Credential: cmp.Or(string(a.via), "none"), OpenNode: !g.Enabled(), Roles: []apitype.HeldRole{}}
+	if !a.expires.IsZero() {
+		out.ExpiresAt = a.expires.UTC().Format(time.RFC3339)
+	}
+	for _, role := range Roles {
+		held := apitype.HeldRole{Role: string(role)}
+		switch {
+		case role.perChannel() && out.OpenNode:
+			held.Channels = []string{"*"}
+		case role.perChannel() && a.Known():
+			held.Channels, held.Except = a.rights.channels(role)
+		}
+		if len(held.Channels) > 0 || !role.perChannel() && g.Allow(a, NeedAny(role), "") == nil {
+			out.Roles = append(out.Roles, held)
+		}
+	}
+	return out
+}
+
+// channels returns the patterns of a role's rules. It leaves out an allowed pattern that a denied one covers.
+func (r *rights) channels(role Role) (allowed, denied []string) {
+	denied = patternsOf(r.deny, role)
+	allowed = slices.DeleteFunc(patternsOf(r.allow, role), func(pattern string) bool {
+		return slices.ContainsFunc(denied, func(deny string) bool { return matchPattern(deny, pattern) })
+	})
+	return allowed, denied
+}
+
+func patternsOf(rules []rule, role Role) (patterns []string) {
+	for _, r := range rules {
+		if r.role == role {
+			patterns = append(patterns, r.channel)
+		}
+	}
+	slices.Sort(patterns)
+	return slices.Compact(patterns)
+}

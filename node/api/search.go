@@ -1,0 +1,94 @@
+package api
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/internal/spec"
+	"penstock/node/search"
+)
+
+const maxSearchEvents = 500
+
+// search returns one page of a search of a channel's events.
+func (a channelAPI) search(r *http.Request) (none apitype.SearchResult, _ *problem) {
+	q, err := searchQueryOf(r.URL.Query(), a.deps.Cluster.Now())
+	if err != nil {
+		return none, badRequest(err.Error())
+	}
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+	if prob := a.fresh(ctx, r); prob != nil { // the cursor may come from a node that is ahead
+		return none, prob
+	}
+	ch, prob := a.localChannel(r.PathValue("channel"))
+	if prob != nil {
+		return none, prob
+	}
+	q.ChannelIndex = ch.Index
+	out, err := a.deps.Search.Page(ctx, q)
+	if bad, ok := errors.AsType[*search.FilterError](err); ok {
+		prob := badRequest(bad.Error())
+		prob.Field = "filter"
+		_, _ = fmt.Sscanf(bad.Err.Error(), "%d:%d:", &prob.Line, &prob.Column) // some mistakes have no position
+		return none, prob
+	}
+	switch {
+	case !a.channelExists(ch.Index):
+		return none, deleted()
+	case err != nil:
+		return none, scanProblem(err)
+	}
+	return out, nil
+}
+
+// searchQueryOf reads all of a query but its channel. A duration counts back from now.
+func searchQueryOf(v url.Values, now time.Time) (q search.Query, err error) {
+	q = search.Query{Type: v.Get("type"), Key: v.Get("key"), ID: v.Get("id"), Filter: v.Get("filter")}
+	if err := spec.CheckTypePattern(q.Type); err != nil {
+		return q, fmt.Errorf("type %w", err)
+	}
+	if len(q.Filter) > spec.MaxFilterBytes {
+		return q, fmt.Errorf("filter: got %d bytes, want at most %d", len(q.Filter), spec.MaxFilterBytes)
+	}
+	if q.Limit, err = strconv.Atoi(cmp.Or(v.Get("limit"), "50")); err != nil || q.Limit < 1 || q.Limit > maxSearchEvents {
+		return q, fmt.Errorf("limit %.64q: want 1 to %d", v.Get("limit"), maxSearchEvents)
+	}
+	if q.After, err = strconv.ParseUint(cmp.Or(v.Get("after"), "0"), 10, 64); err != nil {
+		return q, fmt.Errorf("after %.64q: want the to_index of an earlier answer", v.Get("after"))
+	}
+	if text := v.Get("before"); text != "" {
+		if q.Before, err = event.ParsePosition(text); err != nil || q.Before.IsZero() {
+			return q, fmt.Errorf("before %.64q: want a position, such as next from the previous page", text)
+		}
+	}
+	if q.Since, err = stampIn(v, "since", now); err != nil {
+		return q, err
+	}
+	if q.Until, err = stampIn(v, "until", now); err == nil && q.Until != 0 && q.Until < q.Since {
+		err = fmt.Errorf("until %.64q: want a time after since", v.Get("until"))
+	}
+	return q, err
+}
+
+// stampIn reads a parameter that is a time, or a duration before now. It returns 0 only if the parameter is empty.
+func stampIn(v url.Values, name string, now time.Time) (int64, error) {
+	text := v.Get(name)
+	if text == "" {
+		return 0, nil
+	}
+	age, err := time.ParseDuration(text)
+	if at, timeErr := time.Parse(time.RFC3339, text); timeErr == nil {
+		age = max(now.Sub(at), -100*365*24*time.Hour) // a later time would not fit into a stamp
+	} else if err != nil || age < 0 {
+		return 0, fmt.Errorf("%s %.64q: want a duration such as 2h, or a time such as 2026-01-02T15:04:05Z", name, text)
+	}
+	return max(now.UnixNano()-int64(age), 1), nil
+}

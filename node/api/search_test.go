@@ -1,0 +1,223 @@
+package api
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/node/internal/testbed"
+	"penstock/node/search"
+)
+
+const searchPath = "/v1/channels/orders/search?"
+
+func (s *surface) search(query string) (out apitype.SearchResult) {
+	s.t.Helper()
+	s.get(searchPath + query).ok(&out)
+	return out
+}
+
+func idsFound(r apitype.SearchResult) string {
+	var ids []string
+	for _, e := range r.Events {
+		ids = append(ids, e.ID)
+	}
+	return strings.Join(ids, " ")
+}
+
+// searchAll follows next to the end.
+func (s *surface) searchAll(query string) (ids string, pages int) {
+	s.t.Helper()
+	for r := s.search(query); ; r = s.search(query + "&before=" + r.Next.String()) {
+		if ids, pages = strings.TrimSpace(ids+" "+idsFound(r)), pages+1; r.Next.IsZero() {
+			return ids, pages
+		}
+	}
+}
+
+func jsonEvent(id, eventType, subject, data string) event.Event {
+	return event.Event{ID: id, Source: "/shop", Type: eventType, Subject: subject, DataKind: event.DataJSON, Data: []byte(data)}
+}
+
+// searchable runs a test in virtual time, with five events that are ten minutes apart, and a second channel.
+func searchable(t *testing.T, test func(*testing.T, *surface)) {
+	synctest.Test(t, func(t *testing.T) {
+		s, other := newSurface(t), orders()
+		other.Name = "other"
+		s.Put(orders())
+		s.Put(other)
+		keyed := jsonEvent("d", "order.paid", "k1", `{"n":4}`)
+		keyed.SetKey("k2")
+		for _, e := range []event.Event{
+			jsonEvent("a", "order.created", "k1", `{"n":1}`), jsonEvent("b", "order.paid", "k2", `{"n":"two"}`),
+			jsonEvent("c", "orders", "", `{"n":3}`), keyed, jsonEvent("e", "user.left", "k1", `{}`),
+		} {
+			s.Advance(10 * time.Minute)
+			s.Commit(s.RequestOf("other", e), s.RequestOf("orders", e, e)) // the repeat is a duplicate
+		}
+		test(t, s)
+	})
+}
+
+func TestASearchFindsTheEventsThatMeetAllCriteriaNewestFirst(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		c := s.search("id=c").Events[0]
+		for query, want := range map[string]string{
+			"": "e d c b a", "type=order.paid": "d b", "type=order.*": "d b a", "key=k1": "e a", "key=k2": "d b", "id=b": "b", "id=none": "",
+			"key=k1&type=order.*": "a", "filter=" + url.QueryEscape("data.n >= 3"): "d c",
+			"since=15m": "e d", "until=15m": "c b a", "since=35m&until=5m": "d c b", "until=24h": "", "until=9999-01-01T00:00:00Z": "e d c b a",
+			"since=" + c.AcceptedAt: "e d c", "until=" + c.AcceptedAt: "c b a", "before=" + c.Position.String(): "b a",
+		} {
+			r := s.search(query)
+			require.Equal(t, want, idsFound(r), query)
+			require.Zero(t, r.Next, query)
+			require.Equal(t, r.FromIndex, r.ReachedIndex, query)
+			require.False(t, r.PartlyDeleted, query)
+			if !strings.HasPrefix(query, "before") {
+				ids, _ := s.searchAll(query + "&limit=1")
+				require.Equal(t, want, ids, "%s, page by page", query)
+			}
+		}
+		d := s.search("id=d").Events[0]
+		require.Equal(t, apitype.FoundEvent{
+			Position: apitype.Position{Index: c.Position.Index + 1, Ordinal: 1}, AcceptedAt: "2026-01-02T03:44:05.007Z",
+			ID: "d", Source: "/shop", Type: "order.paid", Subject: "k1", Key: "k2", Size: 7, Preview: `{"n":4}`,
+		}, d)
+	})
+}
+
+func TestASearchCountsTheEventsForWhichItsFilterFails(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		r := s.search("filter=" + url.QueryEscape("data.n + 1 == 2"))
+		require.Equal(t, "a", idsFound(r))
+		require.Equal(t, 5, r.Examined)
+		require.Equal(t, 1, r.FilterFailures)
+		require.Equal(t, s.search("id=b").Events[0].Position, r.NewestFilterFailure.Position)
+		require.NotEmpty(t, r.NewestFilterFailure.Reason)
+	})
+}
+
+func TestABadSearchNamesItsParameter(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		for _, query := range []string{
+			"type=a*", "limit=0", "limit=501", "since=yesterday", "until=-1h", "until=2h&since=1h", "before=x", "before=0", "after=1.2",
+			"filter=1", "filter=" + strings.Repeat("x", 4097),
+		} {
+			name, _, _ := strings.Cut(query, "=")
+			require.Regexp(t, "^"+name, s.get(searchPath+query).problem(400, "bad-request").Detail)
+		}
+		p := s.get(searchPath+"filter="+url.QueryEscape("true &&\n  nothing")).problem(400, "bad-request")
+		require.Equal(t, []any{"filter", 2, 3}, []any{p.Field, p.Line, p.Column})
+		s.get("/v1/channels/none/search").problem(404, "no-such-channel")
+	})
+}
+
+func TestAPollGetsEachNewEventOnceAndReadsNoOldEntry(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		seen := s.search("limit=1").ToIndex
+		s.Log.(*testbed.MemLog).BeforeRead = func(index uint64) error {
+			require.Greater(t, index, seen)
+			return nil
+		}
+		for _, ids := range [][]string{{}, {"f"}, {}, {"g"}} {
+			s.Send("other", "")
+			for _, id := range ids {
+				s.Send("orders", id)
+			}
+			s.Send("other", "")
+			r := s.search(fmt.Sprint("after=", seen))
+			require.Equal(t, strings.Join(ids, " "), idsFound(r))
+			require.Zero(t, r.Next)
+			seen = r.ToIndex
+		}
+		require.Equal(t, seen+9, s.search(fmt.Sprint("stale=1&after=", seen+9)).ToIndex, "a node that is behind does not set the poll back")
+	})
+}
+
+func TestASlowSearchAnswersInTimeWithItsProgress(t *testing.T) {
+	for _, read := range []time.Duration{10 * time.Millisecond, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSurface(t)
+			s.Put(orders())
+			for i := range 100 {
+				s.Send("orders", fmt.Sprint(i))
+			}
+			s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(read); return nil }
+			began := time.Now()
+			r := s.search("id=0")
+			require.LessOrEqual(t, time.Since(began), 150*time.Millisecond+read)
+			require.Empty(t, r.Events)
+			require.Equal(t, r.Next.Index, r.ReachedIndex)
+			require.EqualValues(t, r.ToIndex-r.ReachedIndex+1, r.Examined)
+			require.Less(t, r.FromIndex, r.ReachedIndex)
+			require.NotEmpty(t, r.ReachedAt)
+			ids, pages := s.searchAll("id=0")
+			require.Equal(t, "0", ids)
+			require.Greater(t, pages, 4)
+			require.Zero(t, s.api.deps.Cores.Busy())
+		})
+	}
+}
+
+func TestASearchWaitsForACore(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		defer s.busyCores()()
+		s.get(searchPath).problem(429, "overloaded")
+	})
+}
+
+func TestASearchEndsItsPageBeforeADamagedEntryAndThenReportsIt(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		applied, _ := s.Machine.Applied()
+		s.Log.(*testbed.MemLog).BeforeRead = func(index uint64) error {
+			if index == applied-2 {
+				return errNotReady
+			}
+			return nil
+		}
+		r := s.search("")
+		require.Equal(t, "e d", idsFound(r))
+		s.get(searchPath+"before="+r.Next.String()).problem(500, "internal")
+	})
+}
+
+func TestASearchFindsCarriedEventsAndSaysThatOthersAreDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		at := carriedOrders(s, []string{"a", "b", "c"}, 1, 3)
+		s.api.deps.Search = search.New(s.Machine, s.api.deps.Reader, nil)
+		s.Send("orders", "d")
+		r := s.search("")
+		require.Equal(t, "d c a", idsFound(r))
+		require.Equal(t, []any{true, at[1].Index + 1, at[0].Index}, []any{r.PartlyDeleted, r.FirstIndex, r.FromIndex})
+		ids, _ := s.searchAll("limit=1")
+		require.Equal(t, "d c a", ids)
+		require.False(t, s.search(fmt.Sprint("after=", r.FirstIndex)).PartlyDeleted)
+	})
+}
+
+func TestAPageOfASearchStaysSmall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		long := strings.Repeat("x", 4000)
+		for i := range 100 {
+			s.Commit(s.RequestOf("orders", jsonEvent(fmt.Sprint(i), long, long, `"`+strings.Repeat("ü", 5000)+`"`)))
+		}
+		binary := testbed.Event("binary")
+		binary.DataKind, binary.Data = event.DataBinary, []byte{0xff, 0xfe}
+		s.Commit(s.RequestOf("orders", binary))
+		var r apitype.SearchResult
+		require.Less(t, len(s.get(searchPath+"limit=500").ok(&r).body), 600<<10)
+		require.NotZero(t, r.Next)
+		require.Equal(t, []any{"", 2}, []any{r.Events[0].Preview, r.Events[0].Size})
+		require.Equal(t, []any{`"` + strings.Repeat("ü", 99), 10_002}, []any{r.Events[1].Preview, r.Events[1].Size})
+	})
+}

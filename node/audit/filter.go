@@ -1,0 +1,26 @@
+package audit
+
+import (
+	"slices"
+	"strings"
+
+	"penstock/fsm"
+)
+
+// Filter selects records. An empty field matches all.
+type Filter struct {
+	Actor, Result string
+	// Target is one of a record's targets. The name of a channel also matches CHANNEL/EMITTER and CHANNEL/SOURCE.
+	Target string
+}
+
+// Matches implements fsm.AuditQuery.Match.
+func (f Filter) Matches(r *fsm.AuditRecord) bool {
+	if f.Actor != "" && r.Actor != f.Actor || f.Result != "" && r.Result != f.Result {
+		return false
+	}
+	return f.Target == "" || slices.ContainsFunc(targetsIn(r.Action, r.Targets), func(target string) bool {
+		rest, ok := strings.CutPrefix(target, f.Target)
+		return ok && (rest == "" || rest[0] == '/')
+	})
+}

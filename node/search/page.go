@@ -1,0 +1,118 @@
+package search
+
+import (
+	"context"
+	"strings"
+	"unicode/utf8"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/internal/cores"
+	"penstock/internal/filter"
+	"penstock/internal/spec"
+	"penstock/node/dispatch/routing"
+	"penstock/node/storage/logread"
+)
+
+const (
+	previewBytes = 200
+	// pageBytes ends a page whose events have long attributes.
+	pageBytes = 512 << 10
+)
+
+// page compares events with a query, and collects those that match.
+type page struct {
+	query           Query
+	idHash, keyHash uint64
+	types           *filter.Filter
+	expression      *routing.SearchFilter // nil without a filter
+
+	out     apitype.SearchResult
+	bytes   int              // of the texts in out
+	reached int64            // the stamp of the last examined event
+	decoded *logread.Request // the last one that was decoded
+}
+
+func newPage(q Query) *page {
+	var selection spec.Selection
+	if q.Type != "" {
+		selection.Types = []string{q.Type}
+	}
+	types, _ := filter.Compile(selection) // only an expression can fail
+	return &page{
+		query: q, idHash: event.IDHashOf(q.ID), keyHash: event.KeyHashOf(q.Key), types: types,
+		out: apitype.SearchResult{Events: []apitype.FoundEvent{}},
+	}
+}
+
+func (p *page) full() bool { return len(p.out.Events) >= p.query.Limit || p.bytes >= pageBytes }
+
+// examine adds the event if it matches. After an error the page is unchanged.
+func (p *page) examine(ctx context.Context, it logread.Item, stamp int64) error {
+	if stamp > p.query.Until {
+		return nil
+	}
+	e, result, err := p.match(ctx, it)
+	if err != nil {
+		return err
+	}
+	p.out.Examined, p.reached = p.out.Examined+1, stamp
+	switch result.Verdict {
+	case filter.Match:
+		p.add(&e, it.Position(), stamp)
+	case filter.Failed:
+		if p.out.FilterFailures++; p.out.FilterFailures == 1 {
+			p.out.NewestFilterFailure = &apitype.FilterFailure{Position: apitype.Position(it.Position()), Reason: result.Reason}
+		}
+	}
+	return nil
+}
+
+// match tries the cheapest criteria first. The hashes of id and key need no decompression.
+func (p *page) match(ctx context.Context, it logread.Item) (e event.Event, result filter.Result, err error) {
+	q, envelope := &p.query, it.Request.Envelope(it.I)
+	if q.ID != "" && envelope.IDHash != p.idHash || q.Key != "" && envelope.OrderKey != p.keyHash {
+		return e, result, nil
+	}
+	if e, err = p.decode(ctx, it); err != nil || q.ID != "" && e.ID != q.ID || q.Key != "" && e.OrderKey() != q.Key {
+		return e, result, err
+	}
+	if result = p.types.Match(filter.NewInput(e)); result.Verdict == filter.Match && p.expression != nil {
+		result, err = p.expression.Match(ctx, e)
+	}
+	return e, result, err
+}
+
+// decode needs a core for the first event of a request, which decompresses all of them.
+func (p *page) decode(ctx context.Context, it logread.Item) (event.Event, error) {
+	if p.decoded != it.Request {
+		if err := cores.Step(ctx); err != nil {
+			return event.Event{}, err
+		}
+		p.decoded = it.Request
+	}
+	return it.Request.Event(it.I)
+}
+
+func (p *page) add(e *event.Event, at event.Position, stamp int64) {
+	own := func(text string) string { // a copy lets go of the request
+		p.bytes += len(text)
+		return strings.Clone(text)
+	}
+	p.out.Events = append(p.out.Events, apitype.FoundEvent{
+		Position: apitype.Position(at), AcceptedAt: apitype.Timestamp(stamp), ID: own(e.ID), Source: own(e.Source), Type: own(e.Type),
+		Subject: own(e.Subject), Key: own(e.OrderKey()), Size: len(e.Data), Preview: own(preview(e.Data)),
+	})
+}
+
+// preview returns the start of the data in whole characters, or "" if that is not text.
+func preview(data []byte) string {
+	n := min(len(data), previewBytes)
+	for n > 0 && n < len(data) && !utf8.RuneStart(data[n]) {
+		n--
+	}
+	if !utf8.Valid(data[:n]) {
+		return ""
+	}
+	return string(data[:n])
+}

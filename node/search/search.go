@@ -1,0 +1,131 @@
+// Package search finds a channel's events by type, key, id, time and filter, newest first.
+//
+// The log has no index for these, so a search scans it backwards. Each call scans for a short time, and returns a page
+// with the position at which the next call goes on. The node keeps nothing between two calls.
+//
+// The package changes nothing and knows no HTTP. It reads this node's state, so a caller that needs a current answer
+// catches up first. A scan shares the CPU through package cores, and evaluates filters on the worker of the searches. It
+// never waits for one of the two while it keeps the other.
+package search
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/node/dispatch/routing"
+	"penstock/node/storage/logread"
+)
+
+// scanTime ends a page. A page always takes at least one step, so that a search ends on a slow node too.
+const scanTime = 150 * time.Millisecond
+
+// Service searches. It is safe for concurrent use.
+type Service struct {
+	machine *fsm.Machine
+	reader  *logread.Reader
+	workers *routing.Workers
+}
+
+// New returns a service that reads this node's state and log.
+func New(machine *fsm.Machine, reader *logread.Reader, workers *routing.Workers) *Service {
+	return &Service{machine: machine, reader: reader, workers: workers}
+}
+
+// Query selects events. An event must meet all criteria that are not zero.
+type Query struct {
+	ChannelIndex uint64
+	Type         string // exact, or a prefix such as order.*
+	Key, ID      string
+	Filter       string // a CEL expression
+	Since, Until int64  // stamps, both inclusive
+	After        uint64 // a log index, exclusive
+	Before       event.Position
+	Limit        int // of events in the page; required
+}
+
+// FilterError means that the filter of a query does not compile.
+type FilterError struct{ Err error }
+
+func (e *FilterError) Error() string { return "filter: " + e.Err.Error() }
+
+// Page returns the next page of a search. The error is a FilterError, cores.ErrNoSlot, or an error of package logread.
+// An error after the first step only ends the page. If it lasts, the next page returns it.
+func (s *Service) Page(ctx context.Context, q Query) (none apitype.SearchResult, _ error) {
+	q.Until = cmp.Or(q.Until, math.MaxInt64)
+	p := newPage(q)
+	if q.Filter != "" {
+		var err error
+		if p.expression, err = s.workers.SearchFilter(ctx, q.Filter); errors.Is(err, cores.ErrNoSlot) {
+			return none, err
+		} else if err != nil {
+			return none, &FilterError{err}
+		}
+	}
+	applied, _ := s.machine.Applied()
+	start := event.Position{Index: applied + 1}
+	if !q.Before.IsZero() && q.Before.Compare(start) < 0 {
+		start = q.Before
+	}
+	in := logread.Range{ChannelIndex: q.ChannelIndex, Until: q.Until}
+	in.Lowest = max(q.ChannelIndex, min(q.After, applied)+1, s.machine.IndexBefore(q.ChannelIndex, q.Since))
+	next, err := s.scan(ctx, p, in, start)
+	if err != nil && next == start {
+		return none, err
+	}
+	p.out.Next, p.out.ReachedAt = apitype.Position(next), apitype.Timestamp(p.reached)
+	p.out.ToIndex = max(applied, q.After) // another node may have been ahead
+	if err := s.noteRange(&p.out, in); err != nil {
+		return none, err
+	}
+	return p.out, cores.Spend(ctx, p.bytes) // for the encoding
+}
+
+// scan fills the page with the events before a position. It returns the position at which the next page goes on, or
+// zero at the end. It does so with an error too.
+func (s *Service) scan(ctx context.Context, p *page, in logread.Range, at event.Position) (event.Position, error) {
+	end := time.Now().Add(scanTime)
+	for {
+		items, next, err := s.reader.Before(ctx, in, at)
+		if err != nil {
+			return at, err
+		}
+		for _, it := range items {
+			position, stamp := it.Position(), it.Request.StampOf(it.I)
+			if position.Index < in.Lowest || stamp < p.query.Since {
+				return event.Position{}, nil
+			}
+			if err := p.examine(ctx, it, stamp); err != nil {
+				return at, err
+			}
+			if at = position; p.full() || time.Now().After(end) {
+				return at, nil
+			}
+		}
+		if at = next; at.IsZero() || time.Now().After(end) {
+			return at, nil
+		}
+	}
+}
+
+// noteRange says where the search ends, and how far it has come. It runs after the scan, because the log may be cut
+// during one.
+func (s *Service) noteRange(out *apitype.SearchResult, in logread.Range) (err error) {
+	if out.FirstIndex, err = s.reader.First(); err != nil {
+		return err
+	}
+	oldest := out.FirstIndex
+	if run, ok := s.machine.Carried(in.ChannelIndex, 0); ok {
+		oldest = min(oldest, run.Position(run.First).Index)
+	}
+	out.FromIndex = min(max(oldest, in.Lowest), out.ToIndex)
+	out.ReachedIndex = min(max(out.Next.Index, out.FromIndex), out.ToIndex)
+	out.PartlyDeleted = in.Lowest < out.FirstIndex && s.machine.SeqFrom(in.ChannelIndex, out.FirstIndex) > 1
+	return nil
+}
