@@ -95,6 +95,9 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 var mayDo = map[string]string{
 	"POST /v1/channels/{channel}/events":                      "producer",
 	"GET /v1/channels/{channel}/events":                       "consumer",
+	"GET /v1/channels/{channel}/events/{position}":            "viewer operator admin",
+	"GET /v1/channels/{channel}/search":                       "consumer",
+	"GET /v1/whoami":                                          "producer consumer viewer operator admin other denied",
 	"GET /v1/channels/{channel}/ledger":                       "viewer operator admin",
 	"GET /v1/channels/{channel}/sources":                      "viewer operator admin",
 	"GET /v1/channels/{channel}/offsets":                      "producer consumer viewer operator admin",
@@ -107,6 +110,14 @@ var mayDo = map[string]string{
 	"GET /v1/events/{id...}":                                  "viewer operator admin",
 	"GET /v1/dlq":                                             "viewer operator admin",
 	"GET /v1/dlq/{id}":                                        "viewer operator admin",
+	"GET /v1/dlq/groups":                                      "viewer operator admin",
+	"GET /v1/status":                                          "viewer operator admin",
+	"GET /v1/history":                                         "viewer operator admin",
+	"GET /v1/emitters":                                        "viewer operator admin",
+	"GET /v1/emitters/{channel}/{emitter}":                    "viewer operator admin",
+	"POST /v1/emitters/{channel}/{emitter}/retry":             "operator",
+	"POST /v1/emitters/{channel}/{emitter}/test":              "operator",
+	"POST /v1/dlq/discard/selected":                           "operator",
 	"POST /v1/dlq/replay":                                     "operator",
 	"POST /v1/dlq/discard":                                    "operator",
 	"GET /v1/dlq/export":                                      "", // operator and consumer: only one that has both
@@ -193,7 +204,7 @@ func matrixOf(routes []route) string {
 		for _, role := range access.Roles {
 			mark := ""
 			switch gives := func(want access.Role) bool { return slices.Contains(r.need.Any, want) }; {
-			case r.need.Public():
+			case r.need.Public(), r.need.Credential:
 				mark = "x"
 			case len(r.need.Also) > 0:
 				if gives(role) || slices.Contains(r.need.Also, role) {

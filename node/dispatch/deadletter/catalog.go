@@ -31,8 +31,8 @@ type Catalog struct {
 	fetched  loop.Signal // fires when wanted has been emptied
 
 	mu    sync.Mutex
-	types map[eventKey]uint16 // index into names; about 40 bytes for each open dead letter
-	names []string            // names[0] is "", for a type that is unreadable, too long or one too many
+	types map[blockKey]block // under 100 bytes for each open dead letter
+	names []string           // names[0] is "", for a type that is unreadable, too long or one too many
 	index map[string]uint16
 }
 
@@ -47,7 +47,16 @@ type CatalogDeps struct {
 	Violation func(context.Context, fsm.ChannelInfo, event.Event) string
 }
 
-type eventKey struct{ channelIndex, seq uint64 }
+// block has the types of neighbouring events, because a lookup for each one would take most of the time of a count.
+// A value is 1 plus an index into names, or 0 if the type was not read.
+type block [16]uint16
+
+type blockKey struct{ channelIndex, number uint64 }
+
+func placeOf(d *fsm.DeadLetter) (blockKey, uint64) {
+	size := uint64(len(block{}))
+	return blockKey{d.ChannelIndex, d.Seq / size}, d.Seq % size
+}
 
 type exampleKey struct {
 	delivery.EmitterRef
@@ -72,7 +81,7 @@ const (
 func NewCatalog(deps CatalogDeps) *Catalog {
 	c := &Catalog{deps: deps, behind: make(chan struct{}, 1), wanted: make(chan fsm.DeadLetter, maxExampled)}
 	c.examples, _ = lru.New[exampleKey, example](maxExamples) // fails only for a size below 1
-	c.types, c.names, c.index = map[eventKey]uint16{}, []string{""}, map[string]uint16{}
+	c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[string]uint16{}
 	return c
 }
 
@@ -107,8 +116,9 @@ func (c *Catalog) readTypes(ctx context.Context) {
 func (c *Catalog) known(d *fsm.DeadLetter) (eventType string, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i, ok := c.types[eventKey{d.ChannelIndex, d.Seq}]
-	return c.names[i], ok
+	key, at := placeOf(d)
+	i := c.types[key][at]
+	return c.names[max(i, 1)-1], i != 0
 }
 
 // remember returns the type as it is listed.
@@ -121,7 +131,10 @@ func (c *Catalog) remember(d *fsm.DeadLetter, eventType string) string {
 		i = uint16(len(c.names))
 		c.names, c.index[eventType] = append(c.names, eventType), i
 	}
-	c.types[eventKey{d.ChannelIndex, d.Seq}] = i
+	key, at := placeOf(d)
+	b := c.types[key]
+	b[at] = i + 1
+	c.types[key] = b
 	return c.names[i]
 }
 
@@ -135,7 +148,7 @@ func (c *Catalog) forgetResolved() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.types) > 2*open+maxTypes {
-		c.types, c.names, c.index = map[eventKey]uint16{}, []string{""}, map[string]uint16{}
+		c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[string]uint16{}
 	}
 }
 
