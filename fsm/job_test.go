@@ -103,3 +103,32 @@ func TestSec03LettersThatAJobClosesNoLongerCountAgainstTheBound(t *testing.T) {
 	}))
 	require.Equal(t, []uint64{0}, slotsOf(r.m))
 }
+
+func TestAJobSelectsAGroupFromItsLevelOnAndAfterARestart(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("e", 1, 0, 0)))
+	sent, e := r.send("c", "a", "b", "c", "d"), r.own(r.emitter("c", 0))
+	start := command.JobStart{EmitterRef: e.EmitterRef, Target: e.EmitterIndex, Force: true, Group: command.Group{OnlyPoison: true}}
+	_, refusal := r.m.PlanJob(start)
+	require.Contains(t, refusal.Message, "needs feature level 5")
+
+	r.apply(command.Feature{Level: LevelGroups})
+	const cause = 0x8badf00d
+	for i, o := range []command.Outcome{
+		{Kind: delivery.Dead, Fingerprint: cause}, {Kind: delivery.Dead, Status: 404}, {Kind: delivery.Poison, Fingerprint: cause + 1}, {Kind: delivery.Dead, Fingerprint: cause},
+	} {
+		r.stamp += second
+		o.First, o.Last, o.Positions = uint64(i+1), uint64(i+1), positions(sent.Index, uint32(i), 1)
+		r.report(e, o)
+	}
+	third, _ := r.m.DeadLetterOf(e.EmitterRef, 3)
+	restarted := r.reopen()
+	for group, want := range map[command.Group][2]uint64{ // total and last
+		{Fingerprint: cause}: {2, 4}, {Fingerprint: cause, Until: third.Stamp}: {1, 1}, {Until: third.Stamp}: {3, 3},
+		{Fingerprint: delivery.StatusFingerprint(0, 404)}: {1, 2}, {OnlyPoison: true}: {1, 3},
+	} {
+		start.Group = group
+		j, _ := restarted.PlanJob(start)
+		require.Equal(t, want, [2]uint64{j.Total, j.Last}, "%+v", group)
+	}
+}

@@ -5,15 +5,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/event"
 	"penstock/internal/delivery"
 )
 
-func TestGoldenCommandsOfReplaysWithFiltersDecodeForEver(t *testing.T) {
+func TestGoldenCommandsOfReplaysWithFiltersAndGroupsDecodeForEver(t *testing.T) {
 	ref := delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}
 	for name, c := range map[string]Command{
 		"outcomes-filtered":       Outcomes{EmitterRef: ref, Epoch: 4, Node: "n2", Outcomes: []Outcome{{First: 6, Last: 6, Kind: delivery.Filtered}}},
 		"job-start-ignore-filter": JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: 9, IgnoreFilter: true},
-		"job-progress-filtered":   JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Filtered: []uint64{6, 298}},
+		"job-start-group":         JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: 9, Force: true, Group: Group{Until: 5e9, Fingerprint: 0x8badf00d, OnlyPoison: true}},
+		"outcomes-fingerprint": Outcomes{EmitterRef: ref, Epoch: 4, Node: "n2", Outcomes: []Outcome{
+			{First: 6, Last: 6, Kind: delivery.Dead, Positions: []event.Position{{Index: 9}}, Fingerprint: 0x8badf00d},
+		}},
+		"job-progress-filtered": JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Filtered: []uint64{6, 298}},
 	} {
 		b := golden(t, name, Encode(c))
 		got, err := Decode(b)

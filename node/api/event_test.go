@@ -45,7 +45,8 @@ func TestOnlyAConsumerOfTheChannelGetsTheEventItself(t *testing.T) {
 		})
 		var got apitype.Event
 		require.NotContains(t, s.call("GET", fmt.Sprint(ordersPath, "/", index), "", as["viewer"]).ok(&got).body, "hush")
-		require.Equal(t, []any{"order.paid", "k", 17}, []any{got.Type, got.Key, got.Size})
+		require.Equal(t, []any{"order.paid", "", 17}, []any{got.Type, got.Key, got.Size})
+		require.Equal(t, "k", s.eventAt(index, as["consumer"]).Key)
 		require.Equal(t, `{"specversion":"1.0","id":"a","source":"/shop","type":"order.paid","subject":"k","data":{"card":"<hush>"}}`,
 			string(s.eventAt(index, as["consumer"]).CloudEvent))
 	})
