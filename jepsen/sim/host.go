@@ -26,7 +26,7 @@ const (
 	deadDir   = "/dead-letters"
 	filesDir  = "/files"
 	diskBytes = 1 << 30
-	// maxOpen is dead_letter.max_open. Only the flood comes near it.
+	// maxOpen is dead_letter.max_open in a plan with a flood. In other plans a busy channel could reach it by itself.
 	maxOpen = 12000
 )
 
@@ -75,7 +75,10 @@ func (h *host) config() config.Config {
 	c.Node.ID, c.Node.DataDir = h.id, dataDir
 	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = h.ip.String()+":7070", h.ip.String()+":7071", h.ip.String()+":7072"
 	c.WAL.SegmentBytes, c.WAL.MaxBytes, c.WAL.Scrub, c.Cluster.SnapshotBytes = 1<<20, 512<<20, spec.Duration(p.stretched(20*time.Second)), 2<<20
-	c.DeadLetter.Directory, c.DeadLetter.MaxBytes, c.DeadLetter.MaxOpen, c.DeadLetter.Scan = deadDir+"/"+h.id, 256<<20, maxOpen, spec.Duration(p.Scan)
+	c.DeadLetter.Directory, c.DeadLetter.MaxBytes, c.DeadLetter.Scan = deadDir+"/"+h.id, 256<<20, spec.Duration(p.Scan)
+	if p.Flood {
+		c.DeadLetter.MaxOpen = maxOpen
+	}
 	if p.Tight {
 		c.WAL.MaxBytes = 12 << 20
 	}
