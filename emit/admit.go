@@ -130,6 +130,9 @@ func (r *runner) admit(b Batch) {
 // resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
 func (r *runner) resume(bs *batchState, p Prior, now time.Time) {
 	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
+	if p.LastFailed.After(r.inherited.At) {
+		r.inherited = delivery.Attempt{At: p.LastFailed, Class: p.Class, Status: p.Status, Reason: p.Reason}
+	}
 	failed := now.Add(-max(0, r.cfg.Now().Sub(p.LastFailed))) // a clock change must not lengthen the wait
 	bs.due = failed.Add(r.plan(bs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
 	r.noteAnswer(bs, failed, p.Status, p.RetryAfter)

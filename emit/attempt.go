@@ -122,7 +122,7 @@ func (r *runner) onAttempt(d attemptDone) {
 	if d.sent.OK || d.sent.Failures != nil {
 		r.joinLimit = min(2*r.joinLimit, max(1, r.cfg.Emitter.Batch.Events))
 	}
-	if d.sent.OK {
+	if d.sent.OK && bs.attempts > 0 {
 		r.hurryRest(now)
 	}
 	switch {

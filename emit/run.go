@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"penstock/internal/delivery"
 )
 
 // Run delivers for one emitter until ctx ends or the emitter has a new epoch. It pauses while the lease is
@@ -76,6 +78,7 @@ type runner struct {
 	stuck       map[*batchState]bool // have failed, and are in a lane
 	behindStuck int                  // batches behind them, counted every second
 	requested   fifo[*batchState]    // by operators, waiting for a slot
+	inherited   delivery.Attempt     // the latest failure that earlier Runs have left to this one, for Status
 	hurryUntil  time.Time            // see Control.RetryAll
 
 	// giving up without an attempt
@@ -84,6 +87,7 @@ type runner struct {
 	backlogAt time.Time // no backlog is given up before
 	outage    outage
 
+	began     time.Time
 	leaseLost bool
 	failures  failureLog
 	lagAt     time.Time
@@ -96,7 +100,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		logger = slog.New(slog.DiscardHandler)
 	}
 	r := &runner{
-		cfg: cfg, deps: deps,
+		cfg: cfg, deps: deps, began: time.Now(),
 		meter:     newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:       logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
 		memory:    memory{limit: cfg.MemoryBytes},

@@ -9,6 +9,7 @@ import (
 
 // Status is the owner's knowledge of how an emitter fares. Its times are those of Config.Now, and zero if there is none.
 type Status struct {
+	RunsFor     time.Duration     `json:"runs_for"`
 	LastSuccess time.Time         `json:"last_success,omitzero"`
 	LastFailure *delivery.Attempt `json:"last_failure,omitempty"`
 	// FailingSince is the first of the failures in a row. Down means that so many have failed that only probes are sent.
@@ -50,11 +51,13 @@ func (r *runner) status(now time.Time) Status {
 	s := Status{
 		LastSuccess: inCluster(t.LastOK), FailingSince: inCluster(t.FailingSince), Down: t.Open && now.Sub(t.OpenSince) >= downAfter,
 		InFlight: r.sched.inFlight, Retrying: len(r.sched.waiting) + r.sched.again.len(), Limited: r.limited, Pace: t.Pace,
-		OutOfRoom: r.loan.refused, Latencies: r.meter.latencies(),
+		RunsFor: now.Sub(r.began), OutOfRoom: r.loan.refused, Latencies: r.meter.latencies(),
 	}
 	if f := t.LastFailure; !f.At.IsZero() {
 		f.At, f.Reason = inCluster(f.At), oneLine(f.Reason)
 		s.LastFailure = &f
+	} else if !r.inherited.At.IsZero() {
+		s.LastFailure = new(r.inherited)
 	}
 	if next := r.nextAttempt(t.ProbeAt); next.After(now) {
 		s.NextAttempt = inCluster(next)
@@ -71,22 +74,25 @@ func (r *runner) status(now time.Time) Status {
 	return s
 }
 
-// nextAttempt returns the local time at which a failed batch is tried again. A probe needs a batch that is due.
+// nextAttempt returns the local time at which a waiting batch is tried. A probe needs a batch that is due.
 func (r *runner) nextAttempt(probeAt time.Time) time.Time {
 	if r.sched.again.len()+r.sched.first.len() == 0 && len(r.sched.waiting) > 0 && r.sched.waiting[0].due.After(probeAt) {
 		return r.sched.waiting[0].due
 	}
+	if r.throttleAt.After(probeAt) { // the emitter's rate
+		return r.throttleAt
+	}
 	return probeAt
 }
 
-// hurryFor is how long after RetryAll a success ends the waits of the other retries.
+// hurryFor is how long after RetryAll a successful retry ends the waits of the other retries.
 const hurryFor = time.Minute
 
 // RetryAll ends waits, because an operator says that the destination is mended. It returns the number of stuck batches
 // that are now due, and whether the breaker was open.
 //
-// The breaker's probe, every stuck batch and one other retry are due at once. The remaining retries follow after a
-// success, so that a mistaken operator does not use up their budgets. A batch that was rate-limited keeps its time.
+// The breaker's probe, every stuck batch and one other retry are due at once. The remaining retries follow once one of
+// them succeeds, so that a mistaken operator does not use up their budgets. A batch that was rate-limited keeps its time.
 func (c *Control) RetryAll(ctx context.Context) (stuck int, probe bool, err error) {
 	done := make(chan struct{})
 	err = c.call(ctx, func(r *runner) {
@@ -109,7 +115,7 @@ func (c *Control) RetryAll(ctx context.Context) (stuck int, probe bool, err erro
 	return stuck, probe, nil
 }
 
-// hurryRest follows a success.
+// hurryRest follows the success of a batch that had failed. A new event proves nothing about those.
 func (r *runner) hurryRest(now time.Time) {
 	if now.Before(r.hurryUntil) {
 		r.hurryUntil = time.Time{}

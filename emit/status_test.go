@@ -44,8 +44,11 @@ func TestAMistakenRetryOfAllCostsOneAttemptAndARightOneEndsEveryWait(t *testing.
 		retry()
 		require.Len(t, w.order(), 6)
 		w.answerWith(result(Result{OK: true}))
+		w.add(1)
+		time.Sleep(time.Second)
+		require.Len(t, w.order(), 7, "the success of a new event hurries nothing")
 		retry()
-		require.Len(t, w.order(), 11)
+		require.Len(t, w.order(), 12)
 		noError(t, stop)
 	})
 }

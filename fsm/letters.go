@@ -123,6 +123,7 @@ type DeadLetter struct {
 	Owner        string // the current owner, whose volume has the record; "" if none
 	BatchID      string // id of the original batch, as reported by the owner
 	StuckEvents  int    // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
+	StuckSince   int64  // time of a stuck batch's first failure, like At
 
 	batch [16]byte
 }
@@ -227,7 +228,10 @@ func (m *Machine) Letters(q LetterQuery) iter.Seq[*DeadLetter] {
 	return func(yield func(*DeadLetter) bool) {
 		var page []DeadLetter
 		q, more := q, true
-		for q.Limit = 2048; more; {
+		if q.Limit = 2048; q.State == StateParked || q.State == StateRetrying {
+			q.Limit = 65_536 // each page sorts all stuck batches
+		}
+		for more {
 			page, q.After, more = m.letterPage(page[:0], q)
 			for i := range page {
 				if !yield(&page[i]) {

@@ -47,14 +47,19 @@ func (e *emitter) stuckLetter(seq uint64) (DeadLetter, bool) {
 		ID: hex.EncodeToString(t.id[:]), Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
 		Seq: e.nextUnresolved(c.First, c.Last), Position: t.Head, State: e.stuckState(t), Class: t.Class, Status: t.Status,
 		Attempts: t.Attempts, Reason: t.Reason, At: t.LastFailed, Epoch: e.epoch, Owner: e.owner,
-		Fingerprint: delivery.StatusFingerprint(t.Class, t.Status),
+		Fingerprint: delivery.StatusFingerprint(t.Class, t.Status), StuckSince: t.FirstFailed,
 	}
-	for at := l.Seq; at <= c.Last; at++ {
-		if !e.has(at) {
-			l.StuckEvents++
+	l.StuckEvents = e.pendingIn(c)
+	return l, true
+}
+
+func (e *emitter) pendingIn(b Batch) (n int) {
+	for seq := b.First; seq <= b.Last; seq++ {
+		if !e.has(seq) {
+			n++
 		}
 	}
-	return l, true
+	return n
 }
 
 // stuckLetters iterates in log order over the stuck batches in the given state that start above after.
@@ -98,8 +103,8 @@ func (m *Machine) Parked(ref delivery.EmitterRef) (batches, events uint64) {
 		if e.stuckState(t) != StateParked {
 			continue
 		}
-		if l, ok := e.stuckLetter(first); ok {
-			batches, events = batches+1, events+uint64(l.StuckEvents)
+		if b, ok := e.batches.find(first); ok {
+			batches, events = batches+1, events+uint64(e.pendingIn(b))
 		}
 	}
 	return batches, events

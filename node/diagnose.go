@@ -24,7 +24,7 @@ func (n *Node) openDiagnosis() {
 	n.diagnosis = diagnose.New(diagnose.Deps{
 		NodeID: n.cfg.MemberID(), Name: n.cfg.Node.ID, Cluster: n.cluster, Machine: n.machine, Runners: n.runners,
 		Sources: n.sources.HealthHere, Ready: n.ready, Catalog: n.catalog, Rings: n.sampler.Rings, Forecast: n.forecast,
-		Metrics: n.registry, Sinks: n.sinkDeps(),
+		Metrics: n.registry, Cores: n.cores, Sinks: n.sinkDeps(),
 	})
 }
 

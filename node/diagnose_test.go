@@ -27,6 +27,10 @@ type incident struct {
 }
 
 func withIncident(t *testing.T, order string, test func(t *testing.T, in *incident)) {
+	withChannel(t, "at-least-once", order, test)
+}
+
+func withChannel(t *testing.T, semantics, order string, test func(t *testing.T, in *incident)) {
 	bubble.Test(t, func(t *testing.T) {
 		in := &incident{running: start(t, single(t))}
 		defer func() { in.stop(); require.NoError(t, in.wait()) }()
@@ -37,7 +41,7 @@ func withIncident(t *testing.T, order string, test func(t *testing.T, in *incide
 			(*in.answer.Load())(w, r.Header.Get("Ce-Type"), r.Header.Get("Ce-Id"))
 		}))
 		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(
-			`{"semantics":"at-least-once","order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, order, web.URL+"/secret-path"))
+			`{"semantics":%q,"order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, semantics, order, web.URL+"/secret-path"))
 		test(t, in)
 	})
 }
@@ -191,7 +195,12 @@ func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T)
 		require.Len(t, ask[apitype.DeadLetterPage](in.running, "GET /v1/dlq"+query, "").DeadLetters, 4)
 		_, export := in.request("GET", "/v1/dlq/export"+query, "", nil)
 		require.Equal(t, 4, strings.Count(export, "\n"))
-		discarded := ask[apitype.Discarded](in.running, "POST /v1/dlq/discard/selected", apitype.DiscardRequest{Selector: groups[1].Selector(), Reason: "test data"})
+		for path, body := range map[string]string{"/v1/dlq/discard/selected": `"reason":"x"`, "/v1/jobs": `"kind":"dead_letters"`} {
+			code, answer := in.request("POST", path, "application/json", strings.NewReader(`{"channel":"orders","emitter":"billing","at_most":17,`+body+`}`))
+			require.Equal(t, http.StatusConflict, code)
+			require.Contains(t, answer, "selects 18 events")
+		}
+		discarded := ask[apitype.Discarded](in.running, "POST /v1/dlq/discard/selected", apitype.DiscardRequest{Selector: groups[1].Selector(), AtMost: 4, Reason: "test data"})
 		require.Equal(t, []uint64{4, 4, 0}, []uint64{discarded.Selected, discarded.Discarded, discarded.Remaining})
 
 		in.mend()
@@ -265,5 +274,32 @@ func TestHistorySurvivesARestartAndShowsItsGap(t *testing.T) {
 		}
 		require.InDelta(t, 700, delivered, 1)
 		require.InDelta(t, 70, longest.Seconds(), 10)
+	})
+}
+
+func TestAnOutageIsStillAFindingAfterARestart(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.answerWith(func(w http.ResponseWriter, _, _ string) {
+			w.Header().Set("Retry-After", "240")
+			w.WriteHeader(http.StatusServiceUnavailable)
+		})
+		in.send(1, "order.paid")
+		time.Sleep(time.Minute)
+		in.stop()
+		require.NoError(t, in.wait())
+		in.running = start(t, in.cfg)
+		time.Sleep(5 * time.Second)
+		require.Contains(t, in.onlyFinding("emitter-failing").Cause, "503")
+		require.EqualValues(t, 1, in.requests.Load())
+	})
+}
+
+func TestOneLostEventOfAnAtMostOnceChannelIsAFindingWithItsCause(t *testing.T) {
+	withChannel(t, "at-most-once", "none", func(t *testing.T, in *incident) {
+		in.refuseRefunds("currency is required")
+		in.send(1, "order.refunded")
+		f := in.onlyFinding("emitter-failing")
+		require.Equal(t, "orders/billing loses events", f.Title)
+		require.Contains(t, f.Cause, "currency is required")
 	})
 }

@@ -11,7 +11,7 @@ const (
 	EmitterDown    = "down"    // every request fails
 	EmitterHeld    = "held"    // Penstock itself cannot go on
 	EmitterPaused  = "paused"
-	EmitterUnknown = "unknown" // its owner does not answer
+	EmitterUnknown = "unknown" // it is starting, or its owner does not answer
 )
 
 // Emitter is the status of one emitter. What only the owner knows begins anew when the emitter moves or restarts.

@@ -51,8 +51,8 @@ type Group struct {
 	Response string `json:"response,omitempty"`
 }
 
-// Selector selects the group's events, and none that fails later. If the group has no type or no fingerprint, it also
-// selects events of other groups.
+// Selector selects the group's events, and none that fails later. It can select more: if the group has no type or no
+// fingerprint, if its type ends in *, or while types are unread. So an act should also pass Events as its AtMost.
 func (g Group) Selector() Selector {
 	return Selector{
 		Channel: g.Channel, Emitter: g.Emitter, State: g.State, Type: g.Type, Fingerprint: g.Fingerprint,
@@ -63,6 +63,8 @@ func (g Group) Selector() Selector {
 // DiscardRequest gives up the selected dead letters of one emitter.
 type DiscardRequest struct {
 	Selector
+	// AtMost, unless it is 0, refuses the request if it selects more events.
+	AtMost uint64 `json:"at_most,omitempty"`
 	Reason string `json:"reason,omitempty"` // required, except in a dry run
 	DryRun bool   `json:"dry_run,omitempty"`
 }

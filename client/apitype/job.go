@@ -10,6 +10,7 @@ const (
 type JobRequest struct {
 	Kind         string `json:"kind"`
 	Selector            // for delivered events only with Channel, Emitter, Type and Since
+	AtMost       uint64 `json:"at_most,omitempty"` // for dead letters, as in DiscardRequest
 	To           string `json:"to,omitempty"`
 	FromIndex    uint64 `json:"from_index,omitempty"`
 	Rate         string `json:"rate,omitempty"`

@@ -2171,6 +2171,9 @@ components:
       type: object
     DiscardRequest:
       properties:
+        at_most:
+          format: int64
+          type: integer
         channel:
           type: string
         dry_run:
@@ -2666,6 +2669,9 @@ components:
       type: object
     JobRequest:
       properties:
+        at_most:
+          format: int64
+          type: integer
         channel:
           type: string
         dry_run:

@@ -159,7 +159,7 @@ func (t *Target) Status() Status {
 	h := &t.throttle
 	return Status{
 		Open: h.repeats.isOpen(), OpenSince: h.repeats.since, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
-		ProbeAt: h.repeats.probeAt, LastOK: h.lastOK, FailingSince: h.failingSince, LastFailure: h.lastFailure, ramping: h.limit < h.slots,
+		ProbeAt: later(h.fresh.probeAt, h.repeats.probeAt), LastOK: h.lastOK, FailingSince: h.failingSince, LastFailure: h.lastFailure, ramping: h.limit < h.slots,
 	}
 }
 

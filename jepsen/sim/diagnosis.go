@@ -27,13 +27,10 @@ func discardGroup(a *act) {
 		return
 	}
 	g := pick(a.dice, all.Groups...)
-	if g.Type == "" {
-		return
-	}
 	record := a.record(history.Discard)
 	record.Events = int(g.Events)
 	var result apitype.Discarded
-	err = a.post(a.ctx, "/v1/dlq/discard/selected", apitype.DiscardRequest{Selector: g.Selector(), Reason: a.reason()}, &result)
+	err = a.post(a.ctx, "/v1/dlq/discard/selected", apitype.DiscardRequest{Selector: g.Selector(), AtMost: g.Events, Reason: a.reason()}, &result)
 	if !errors.Is(err, errUnknown) {
 		record.To = a.clock.Now()
 	}

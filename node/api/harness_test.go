@@ -91,7 +91,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 	catalog := deadletter.NewCatalog(deadletter.CatalogDeps{Machine: b.Machine, Reader: reader, Cores: places})
 	forecast := retention.NewForecast(b.Machine, b.Log, 1000)
 	diagnosis := diagnose.New(diagnose.Deps{
-		NodeID: "n1", Name: "n1", Cluster: b, Machine: b.Machine, Runners: owner.New(owner.Deps{NodeID: "n1"}), Catalog: catalog, Forecast: forecast,
+		NodeID: "n1", Name: "n1", Cluster: b, Machine: b.Machine, Runners: owner.New(owner.Deps{NodeID: "n1"}), Catalog: catalog, Forecast: forecast, Cores: places,
 		Sources: func(string) map[uint64]source.Health { return nil }, Ready: func() error { return nil }, Rings: new(history.Rings),
 	})
 	return &surface{Bed: b, t: t, api: New(cfg.Timeout, Deps{

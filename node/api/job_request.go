@@ -29,8 +29,8 @@ func validateJob(req *apitype.JobRequest) error {
 		return errors.New("channel and emitter: both are required")
 	case fromLog && (req.To != "" || req.Error != "" || req.Force || req.IgnoreFilter):
 		return errors.New("to, error, force and ignore_filter: only for dead letters")
-	case fromLog && req.State+req.Fingerprint+req.Until != "":
-		return errors.New("state, fingerprint and until: only for dead letters")
+	case fromLog && (req.State+req.Fingerprint+req.Until != "" || req.AtMost > 0):
+		return errors.New("state, fingerprint, until and at_most: only for dead letters")
 	case req.State == fsm.StateParked || req.State == fsm.StateRetrying:
 		return errors.New("state: " + req.State + " events are still pending, so no job sends them; retry the emitter instead")
 	case req.State == fsm.StatePoison && !req.Force:

@@ -30,6 +30,9 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startA
 		}
 		j, prob = a.plan(&req)
 	}
+	if prob == nil && req.AtMost > 0 {
+		prob = a.confirmCount(ctx, &req)
+	}
 	if prob == nil && req.IgnoreFilter {
 		if err := a.mayIgnoreFilter(r, req.Channel); err != nil {
 			prob = a.notAllowed(err)
@@ -114,6 +117,20 @@ func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (star
 	return startAnswer{other: &out}, prob
 }
 
+// confirmCount applies AtMost to a valid request.
+func (a jobAPI) confirmCount(ctx context.Context, req *apitype.JobRequest) *problem {
+	s, _ := a.parseSelector(req.Selector)
+	if !req.Force {
+		s.State = fsm.StateDead
+	}
+	s.Job.FromIndex = req.FromIndex
+	n, err := a.count(ctx, s)
+	if err != nil {
+		return selectProblem(err)
+	}
+	return checkAtMost(n, req.AtMost)
+}
+
 // untouched warns of the events that fit a valid request's selector, but that no job sends.
 func (a jobAPI) untouched(ctx context.Context, req *apitype.JobRequest) (all []string) {
 	s, _ := a.parseSelector(req.Selector)
@@ -124,7 +141,7 @@ func (a jobAPI) untouched(ctx context.Context, req *apitype.JobRequest) (all []s
 	if s.State = fsm.StatePoison; req.Force {
 		return all
 	}
-	if n := a.countSelected(ctx, s); n > 0 {
+	if n := a.roughCount(ctx, s); n > 0 {
 		all = append(all, "this leaves out "+words.Count(n, "poison event")+"; poison needs force (--force)")
 	}
 	return all

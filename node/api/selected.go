@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
@@ -84,8 +85,12 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 		return none, a.reject(ctx, act, prob)
 	}
 	doomed, err := a.deps.Catalog.Doom(ctx, s)
+	cores.Leave(ctx)
 	if err != nil {
 		return none, selectProblem(err)
+	}
+	if prob := checkAtMost(doomed.Counts.Selected, req.AtMost); prob != nil {
+		return none, prob
 	}
 	out, warnings := doomed.Counts, a.leftParked(ctx, s, "discard them with the state parked")
 	if req.DryRun {
@@ -95,6 +100,15 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 	}
 	out.Warnings = warnings
 	return out, nil
+}
+
+// checkAtMost protects an operator who has confirmed a count.
+func checkAtMost(selected, atMost uint64) *problem {
+	if atMost == 0 || selected <= atMost {
+		return nil
+	}
+	return newProblem(http.StatusConflict, apitype.KindConflict, "more than confirmed",
+		fmt.Sprintf("the request selects %d events, but at_most is %d; count them again", selected, atMost)).notCommitted()
 }
 
 func checkDiscard(req apitype.DiscardRequest) *problem {
@@ -113,20 +127,25 @@ func (a *backend) leftParked(ctx context.Context, s deadletter.Selector, remedy 
 		return nil
 	}
 	s.State = fsm.StateParked
-	if n := a.countSelected(ctx, s); n > 0 {
+	if n := a.roughCount(ctx, s); n > 0 {
 		return []string{fmt.Sprintf("this leaves out %s, which are still pending; %s", words.Count(n, "parked event"), remedy)}
 	}
 	return nil
 }
 
-// countSelected is for warnings, so after an error it returns the events up to there.
-func (a *backend) countSelected(ctx context.Context, s deadletter.Selector) (n uint64) {
-	ctx, cancel := context.WithTimeout(ctx, obstacleWait)
+// roughCount is for warnings, so it returns the events that it has found in a second.
+func (a *backend) roughCount(ctx context.Context, s deadletter.Selector) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+	n, _ := a.count(ctx, s)
+	return n
+}
+
+func (a *backend) count(ctx context.Context, s deadletter.Selector) (n uint64, err error) {
 	defer cores.Leave(ctx)
-	_ = a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
+	err = a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
 		n += deadletter.Events(d)
 		return true
 	})
-	return n
+	return n, err
 }

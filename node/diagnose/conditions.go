@@ -55,6 +55,8 @@ var metricConditions = []condition{
 		"{node} has refused inbound webhooks", "Some senders do not repeat a webhook.", "See the sender's list of deliveries, and repeat them there."},
 	{"plugin-failing", "PluginFailing", warning, 0, roseBy("plugin_failures_total", 15*time.Minute, 3),
 		"The plugin of {role} {channel}/{name} keeps failing", "It does not start, exits, or crosses a bound.", "The log of its owner has the reason."},
+	{"source-waiting", "SourceDown", warning, time.Minute, where("source_up", func(v float64) bool { return v == 0 }),
+		"Source {channel}/{source} is not reading", "Records pile up in the other system.", "penstock source list shows what it waits for."},
 	{"cleanup-abandoned", "SourceCleanupAbandoned", warning, 0, rose("source_cleanups_abandoned_total", time.Hour),
 		"{node} could not clean up after a removed source", "A replication slot or a consumer may be left in the other system.", "Remove it there."},
 	{"ids-nearly-full", "DedupNearlyFull", warning, 0, above("fsm_dedup_full_ratio", 0.8),

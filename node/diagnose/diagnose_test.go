@@ -111,7 +111,9 @@ type three struct {
 	calls   int
 }
 
-func (c *three) Status() cluster.Status { return cluster.Status{Leader: c.leader} }
+func (c *three) Status() cluster.Status {
+	return cluster.Status{Leader: c.leader, Lease: c.leader != ""}
+}
 
 func (c *three) Members() (all []cluster.Member) {
 	for _, id := range []string{"n1", "n2", "n3"} {
@@ -147,7 +149,7 @@ func withThree(t *testing.T, status emit.Status, test func(t *testing.T, c *thre
 		c.Send("orders", "a")
 		c.reports = map[string]*report{"n2": {Emitters: []ownedEmitter{{Ref: e.EmitterRef, Status: status}}}, "n3": {}}
 		c.service = New(Deps{
-			NodeID: "n1", Name: "n1", Cluster: c, Machine: c.Machine, Runners: noRunners{}, Rings: new(history.Rings),
+			NodeID: "n1", Name: "n1", Cluster: c, Machine: c.Machine, Runners: noRunners{}, Rings: new(history.Rings), Cores: cores.New(1),
 			Sources: func(string) map[uint64]source.Health { return nil }, Ready: func() error { return nil },
 			Catalog:  deadletter.NewCatalog(deadletter.CatalogDeps{Machine: c.Machine, Reader: logread.New(c.Log, c.Machine, 1<<20), Cores: cores.New(1)}),
 			Forecast: retention.NewForecast(c.Machine, c.Log, 1000),
@@ -191,7 +193,7 @@ func TestANodeThatHangsIsNamedWithinASecond(t *testing.T) {
 	})
 }
 
-func TestANodeWithoutALeaderSaysSoFirstAndWaitsForNobody(t *testing.T) {
+func TestANodeWithoutALeaderSaysSoFirstAndStillAsksTheOthers(t *testing.T) {
 	withThree(t, down, func(t *testing.T, c *three) {
 		c.down["n3"] = true
 		s := c.status(t, true)
@@ -199,24 +201,39 @@ func TestANodeWithoutALeaderSaysSoFirstAndWaitsForNobody(t *testing.T) {
 		require.Contains(t, s.Findings[0].Consequence, "one more failure stops the cluster")
 
 		time.Sleep(time.Second)
-		c.down["n2"], c.leader = true, ""
-		began := time.Now()
+		c.down["n2"], c.leader = true, "" // nobody tells n1 any more that n2 runs
+		delete(c.reports, "n3")
 		s = c.status(t, true)
-		require.Zero(t, time.Since(began))
+		require.Equal(t, apitype.NodeReady, s.Nodes[1].State)
 		require.Equal(t, "n1 knows no leader", s.Headline)
-		require.Equal(t, "It reaches 1 of 3 voters.", s.Findings[0].Cause)
+		require.Equal(t, "It reaches 2 of 3 voters.", s.Findings[0].Cause)
 	})
 }
 
-func TestAnEmitterThatNobodyStartsOrThatMakesNoAttemptsIsHeld(t *testing.T) {
-	for _, runs := range []bool{true, false} {
-		withThree(t, emit.Status{}, func(t *testing.T, c *three) {
-			if !runs {
-				c.reports["n2"].Emitters = nil
+func TestAnOldBacklogAloneDoesNotMakeAnEmitterHeld(t *testing.T) {
+	failed := func(status int) *delivery.Attempt {
+		return &delivery.Attempt{At: time.Unix(1, 0), Status: status, Reason: "failed"}
+	}
+	for _, c := range []struct {
+		why    string
+		status *emit.Status
+		want   string
+	}{
+		{"it was just resumed", nil, apitype.EmitterUnknown},
+		{"it has just started", &emit.Status{RunsFor: time.Second}, apitype.EmitterOK},
+		{"it does nothing", &emit.Status{RunsFor: time.Hour}, apitype.EmitterHeld},
+		{"it waits between probes", &emit.Status{RunsFor: time.Hour, Down: true, LastFailure: failed(0)}, apitype.EmitterDown},
+		{"a 503 has a Retry-After", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(503)}, apitype.EmitterDown},
+		{"every answer is a 429", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(429)}, apitype.EmitterSlowed},
+	} {
+		withThree(t, emit.Status{}, func(t *testing.T, cluster *three) {
+			if r := cluster.reports["n2"]; c.status == nil {
+				r.Emitters = nil
+			} else {
+				r.Emitters[0].Status = *c.status
 			}
-			require.Empty(t, c.status(t, true).Findings)
-			c.Advance(3 * time.Minute)
-			require.Equal(t, "orders/crm is held", c.status(t, true).Findings[0].Title)
+			cluster.Advance(3 * time.Minute)
+			require.Equal(t, c.want, cluster.status(t, true).Emitters[0].State, c.why)
 		})
 	}
 }

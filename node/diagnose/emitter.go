@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"time"
@@ -116,7 +117,8 @@ func (v *view) waited(e *emitter) time.Duration {
 // stateOf names the most serious thing that holds the emitter up.
 func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 	s, owner := &e.status, e.Ledger.Owner
-	failing := e.Ledger.Pending > 0 && s.LastFailure != nil
+	failedLately := s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < recently
+	failing := e.Ledger.Pending > 0 && s.LastFailure != nil || failedLately && e.loses()
 	switch {
 	case e.Ledger.Paused:
 		return apitype.EmitterPaused, "an operator has paused it", since
@@ -124,22 +126,34 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterUnknown, "its owner " + owner + " does not answer", since
 	case s.Held != "":
 		return apitype.EmitterHeld, s.Held, since
-	case !e.runs && v.waited(e) > startsWithin:
-		return apitype.EmitterHeld, "no node runs it", since
-	case e.runs && s.InFlight+s.Retrying == 0 && s.NextAttempt.IsZero() && v.now.Sub(s.LastSuccess) > startsWithin && v.waited(e) > startsWithin+e.linger:
-		return apitype.EmitterHeld, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
-	case failing && s.Down && s.Limited == 0:
+	case owner == "" && v.waited(e) > startsWithin:
+		return apitype.EmitterHeld, "no node is fit to run it", since
+	case !e.runs && e.Ledger.Pending > 0:
+		return apitype.EmitterUnknown, "it is starting", since
+	case failing && s.Down && s.LastFailure.Status != http.StatusTooManyRequests:
 		return apitype.EmitterDown, s.LastFailure.Reason, s.FailingSince.UTC()
+	case v.stalled(e):
+		return apitype.EmitterHeld, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
 	case e.ParkedKeys > 0:
 		return apitype.EmitterParked, words.Count(e.ParkedKeys, "order key") + " parked", since
-	case failing && (s.Limited > 0 || s.Pace > 0):
+	case failing && (s.Limited > 0 || s.Pace > 0) && s.LastFailure.Status < 500:
 		return apitype.EmitterSlowed, "the destination limits the rate", since
-	case failing && (s.Retrying > 0 || s.OutOfRoom):
+	case failing && (s.Retrying > 0 || s.OutOfRoom || failedLately && e.loses()), failedLately && e.Ledger.Dead+e.Ledger.Poison > 0 && e.Recent.Failed > 0:
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
-	case s.LastFailure != nil && e.Ledger.Dead+e.Ledger.Poison+e.Ledger.Lost > 0 && v.now.Sub(s.LastFailure.At) < recently && e.Recent.Failed > 0:
-		return apitype.EmitterFailing, s.LastFailure.Reason, since
 	}
 	return apitype.EmitterOK, "", since
+}
+
+// loses reports whether a failed attempt is the end of its events.
+func (e *emitter) loses() bool { return e.channel.Spec.Semantics == spec.AtMostOnce }
+
+// stalled reports whether old events wait although the emitter is neither busy nor waiting for anything that it knows.
+func (v *view) stalled(e *emitter) bool {
+	s, quiet := &e.status, startsWithin+e.linger
+	if s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < quiet {
+		return false
+	}
+	return s.InFlight+s.Retrying == 0 && s.NextAttempt.IsZero() && min(v.now.Sub(s.LastSuccess), s.RunsFor, v.waited(e)) > quiet
 }
 
 // recently is how long a failure counts as going on.

@@ -82,6 +82,7 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 	}
 	for _, s := range sources {
 		if s.State == "failing" || !s.GapSince.IsZero() {
+			all = slices.DeleteFunc(all, func(f apitype.Finding) bool { return f.Channel == s.Channel && f.Source == s.Name }) // it has no cause
 			all = append(all, sourceFinding(s))
 		}
 	}
@@ -138,6 +139,10 @@ func nodeFinding(n apitype.Node, spare int) apitype.Finding {
 	if n.State == apitype.NodeNotReady {
 		f.Title, f.Consequence, f.Remedy = n.ID+" is not ready", "It may refuse new events.", "If that does not end by itself, remove the cause."
 		return nodeNotReady.of(apitype.Warning, f)
+	}
+	if n.Reason == runsSilently {
+		f.Title, f.Consequence, f.Remedy = n.ID+" does not answer", "The state of its emitters is not known.", "Ask again. During an upgrade, finish that."
+		return nodeSilent.of(apitype.Warning, f)
 	}
 	f.Title, f.Remedy = n.ID+" does not answer", "Start the node, or see its log. If it is gone for good, remove it."
 	switch {

@@ -63,6 +63,8 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 			f.Title = e.String() + " has been down for " + words.Duration(v.now.Sub(e.Since))
 		}
 		f.Remedy, f.Command = "Mend the destination."+v.next(e, "probe")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
+	case e.State == apitype.EmitterFailing && e.loses():
+		k, critical, f.Title, f.Cause, f.Remedy = emitterFailing, true, e.String()+" loses events", lastFailure(e), "Mend the destination."
 	case e.State == apitype.EmitterFailing && e.Retrying > 0 && (auth || v.waited(e) > failsFor || !e.Since.IsZero() && e.Retrying >= 8):
 		k, critical, f.Title, f.Cause = emitterFailing, auth, e.String()+" fails some or all of its events", lastFailure(e)
 		f.Remedy, f.Command = "Mend the destination."+v.next(e, "attempt")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
@@ -77,7 +79,9 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	default:
 		return f, false
 	}
-	f.Consequence = v.waiting(e)
+	if f.Consequence = v.waiting(e); e.loses() && e.LastFailure != nil {
+		f.Consequence = "The channel is at-most-once, so each failed attempt loses its events: " + words.Number(e.Ledger.Lost) + " so far. " + f.Consequence
+	}
 	return k.of(severity(critical), f), true
 }
 
@@ -102,6 +106,9 @@ func (v *view) next(e *emitter, what string) string {
 
 // waiting says how many events wait, and for how long that can go on.
 func (v *view) waiting(e *emitter) string {
+	if e.Ledger.Pending == 0 {
+		return "No event waits."
+	}
 	text := words.Count(e.Ledger.Pending, "event") + " " + verb(e.Ledger.Pending, "waits", "wait")
 	if waited := v.waited(e); waited >= time.Second {
 		text += ", the oldest for " + words.Duration(waited)

@@ -77,7 +77,7 @@ func (c *condition) finding(node string, l labels) apitype.Finding {
 	}
 	f := apitype.Finding{
 		Title: strings.NewReplacer(pairs...).Replace(c.title), Consequence: c.consequence, Remedy: c.remedy,
-		Channel: l["channel"], Emitter: l["emitter"],
+		Channel: l["channel"], Emitter: l["emitter"], Source: l["source"],
 	}
 	if strings.Contains(c.title, "{node}") {
 		f.Node = node

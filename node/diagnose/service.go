@@ -12,6 +12,7 @@ import (
 	"penstock/cluster"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/cores"
 	"penstock/internal/delivery"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/history"
@@ -43,6 +44,7 @@ type Deps struct {
 	Runners      Runners
 	Sources      func(channel string) map[uint64]source.Health // source.Service.HealthHere
 	Ready        func() error
+	Cores        *cores.Cores
 	Catalog      *deadletter.Catalog
 	Rings        *history.Rings
 	Forecast     *retention.Forecast
@@ -103,7 +105,7 @@ func call[In, Out any](ctx context.Context, s *Service, node string, m method[In
 	return out, nil
 }
 
-// answerWithin limits the wait for the other nodes. Those known to be unreachable are not asked.
+// answerWithin limits the wait for the other nodes.
 const answerWithin = time.Second
 
 // callAll returns the answers of the members that give one, this node included.
@@ -115,9 +117,10 @@ func callAll[In, Out any](ctx context.Context, s *Service, m method[In, Out], he
 		calls   sync.WaitGroup
 		answers = map[string]Out{}
 	)
-	nodes := []string{s.deps.NodeID}
+	nodes, status := []string{s.deps.NodeID}, s.deps.Cluster.Status()
+	led := status.Leader != "" && status.Lease // only a leader tells who is reachable
 	for _, member := range s.deps.Cluster.Members() {
-		if member.Reachable && member.ID != s.deps.NodeID {
+		if (member.Reachable || !led) && member.ID != s.deps.NodeID {
 			nodes = append(nodes, member.ID)
 		}
 	}

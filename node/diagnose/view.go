@@ -44,7 +44,10 @@ func (s *Service) look(ctx context.Context, consumer MayConsume) (*view, error) 
 	if err := cores.Step(ctx); err != nil {
 		return nil, err
 	}
-	v.now, v.cluster, v.members = s.deps.Cluster.Now().UTC(), s.deps.Cluster.Status(), s.deps.Cluster.Members()
+	v.now, v.cluster, v.members = s.deps.Cluster.Now().UTC(), s.deps.Cluster.Status(), slices.Clone(s.deps.Cluster.Members())
+	for i := range v.members {
+		v.members[i].Reachable = v.members[i].Reachable || v.reports[v.members[i].ID] != nil
+	}
 	v.recent, v.seconds = s.deps.Rings.Recent(v.now)
 	for node, r := range v.reports {
 		for i := range r.Emitters {
@@ -139,6 +142,10 @@ func roughly(rate float64) (magnitude int) {
 func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 	cores.Leave(ctx)
 	return s.groups.get(func() (deadletter.Groups, time.Duration) {
+		// The work counts for the node. As the first caller's, it could wait for that caller's share and hold up the others.
+		ctx, cancel := context.WithTimeout(cores.Begin(context.Background(), s.deps.Cores, "node: groups for findings"), answerWithin)
+		defer cancel()
+		defer cores.Leave(ctx)
 		began := time.Now()
 		groups, err := s.deps.Catalog.Groups(ctx, deadletter.Every("", ""), s.deps.Cluster.Now())
 		switch took := time.Since(began); {
@@ -151,6 +158,8 @@ func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 		}
 	})
 }
+
+const runsSilently = "it runs, but did not say how it fares; it may be overloaded, or of an older version"
 
 func (v *view) nodes(emitters []emitter) []apitype.Node {
 	owns := map[string]int{}
@@ -166,7 +175,7 @@ func (v *view) nodes(emitters []emitter) []apitype.Node {
 		n := apitype.Node{ID: v.nameOf(m.ID), Voter: m.Suffrage == "voter", Leader: m.Leader, State: apitype.NodeReady, Owns: owns[m.ID]}
 		switch r := v.reports[m.ID]; {
 		case r == nil && m.Reachable:
-			n.State, n.Reason = apitype.NodeSilent, "it runs, but did not say how it fares; it may be overloaded, or of an older version"
+			n.State, n.Reason = apitype.NodeSilent, runsSilently
 		case r == nil:
 			n.State, n.Reason = apitype.NodeSilent, "it is down, or "+v.deps.Name+" cannot reach it"
 		case r.NotReady != "":

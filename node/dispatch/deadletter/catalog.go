@@ -31,9 +31,9 @@ type Catalog struct {
 	fetched  loop.Signal // fires when wanted has been emptied
 
 	mu    sync.Mutex
-	types map[blockKey]block // under 100 bytes for each open dead letter
-	names []string           // names[0] is "", for a type that is unreadable, too long or one too many
-	index map[string]uint16
+	types map[blockKey]block           // under 100 bytes for each open dead letter
+	names []string                     // names[0] is "", for a type that is unreadable, too long or one too many
+	index map[uint64]map[string]uint16 // by channel, so that one with many types does not blind the others
 }
 
 // CatalogDeps are the parts that a Catalog works with. All are required.
@@ -71,7 +71,8 @@ type example struct {
 }
 
 const (
-	maxTypes    = 4096
+	maxTypes    = 256 // of a channel
+	maxNames    = 16_384
 	maxExamples = 2048
 	// exampleAge is when an example is read again. A stuck batch may fail differently by then, or an owner be back.
 	exampleAge = time.Minute
@@ -81,7 +82,7 @@ const (
 func NewCatalog(deps CatalogDeps) *Catalog {
 	c := &Catalog{deps: deps, behind: make(chan struct{}, 1), wanted: make(chan fsm.DeadLetter, maxExampled)}
 	c.examples, _ = lru.New[exampleKey, example](maxExamples) // fails only for a size below 1
-	c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[string]uint16{}
+	c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[uint64]map[string]uint16{}
 	return c
 }
 
@@ -125,11 +126,15 @@ func (c *Catalog) known(d *fsm.DeadLetter) (eventType string, ok bool) {
 func (c *Catalog) remember(d *fsm.DeadLetter, eventType string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i, ok := c.index[eventType]
-	if !ok && eventType != "" && len(eventType) <= maxType && len(c.names) < maxTypes {
+	if c.index[d.ChannelIndex] == nil {
+		c.index[d.ChannelIndex] = map[string]uint16{}
+	}
+	index := c.index[d.ChannelIndex]
+	i, ok := index[eventType]
+	if !ok && eventType != "" && len(eventType) <= maxType && len(index) < maxTypes && len(c.names) < maxNames {
 		eventType = strings.Clone(eventType) // lets go of the request
 		i = uint16(len(c.names))
-		c.names, c.index[eventType] = append(c.names, eventType), i
+		c.names, index[eventType] = append(c.names, eventType), i
 	}
 	key, at := placeOf(d)
 	b := c.types[key]
@@ -147,8 +152,8 @@ func (c *Catalog) forgetResolved() {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.types) > 2*open+maxTypes {
-		c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[string]uint16{}
+	if max(len(c.types), len(c.names)) > 2*open+maxTypes/2 {
+		c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[uint64]map[string]uint16{}
 	}
 }
 

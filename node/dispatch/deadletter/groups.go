@@ -162,6 +162,11 @@ func (c *counter) walk(ctx context.Context, q fsm.LetterQuery) error {
 
 func (c *counter) add(d *fsm.DeadLetter) {
 	eventType, ok := c.types.listed(d)
+	if ok && eventType == "" && c.rule.Type != "" { // so that the groups agree with an act
+		var err error
+		eventType, err = c.types.exact(d)
+		ok = err == nil
+	}
 	if !ok {
 		c.out.Unread += Events(d)
 	}

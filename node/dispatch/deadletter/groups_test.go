@@ -123,10 +123,10 @@ func TestPagesInBothOrdersShowEachSelectedLetterOnce(t *testing.T) {
 func TestATypeBeyondTheCatalogsLimitCanStillBeSelected(t *testing.T) {
 	f := newFailing(t)
 	for i := range maxTypes {
-		f.catalog.remember(&fsm.DeadLetter{}, fmt.Sprint("type", i))
+		f.fail(1, fmt.Sprint("type", i), 0)
 	}
 	f.fail(2, "late", 0)
-	require.Empty(t, f.groups()[0].Type)
+	require.Equal(t, []any{"", uint64(2)}, []any{f.groups()[1].Type, f.groups()[1].Events})
 	doomed, err := f.catalog.Doom(t.Context(), f.selector(apitype.Selector{Type: "late"}))
 	require.NoError(t, err)
 	require.EqualValues(t, 2, doomed.Counts.Selected)

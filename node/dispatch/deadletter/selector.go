@@ -96,8 +96,9 @@ func (s *Selector) String() string {
 // Stuck reports whether s selects pending batches instead of dead letters.
 func (s *Selector) Stuck() bool { return s.State == fsm.StateParked || s.State == fsm.StateRetrying }
 
-// FailedAt returns the stamp by which a selector judges a dead letter or a stuck batch.
-func FailedAt(d *fsm.DeadLetter) int64 { return cmp.Or(d.Stamp, d.At) }
+// FailedAt returns the stamp by which a selector judges a dead letter or a stuck batch. Further attempts do not
+// change it.
+func FailedAt(d *fsm.DeadLetter) int64 { return cmp.Or(d.Stamp, d.StuckSince) }
 
 // Events returns the number of events that a dead letter or a stuck batch stands for.
 func Events(d *fsm.DeadLetter) uint64 { return uint64(max(d.StuckEvents, 1)) }

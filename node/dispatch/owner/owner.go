@@ -243,6 +243,10 @@ func (r *Runners) start(ctx context.Context, info fsm.Ownership, t task, before 
 			<-before.done
 			run.uncommitted = before.uncommitted && before.info.Epoch == info.Epoch // in case the task never runs
 		}
+		if info.Kind == fsm.KindEmitter {
+			r.controls.set(info.Ref, control{catchingUp: time.Now()})
+			defer r.controls.set(info.Ref, control{})
+		}
 		if r.catchUp(ctx, r.deps.Logger.With(attrs...)) {
 			run.uncommitted = t.run(ctx)
 		}
@@ -262,7 +266,6 @@ func (r *Runners) signalEnd() {
 // will cancel ctx once it has applied the new assignment.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
-	defer r.controls.set(info.EmitterRef, control{})
 	for {
 		err := r.run(ctx, info)
 		if ctx.Err() != nil {

@@ -284,7 +284,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	require.NotZero(t, all[0].Deliveries[0].OrderKey)
 	require.False(t, all[0].Deliveries[0].Poison)
 	require.Equal(t, emit.Prior{
-		Attempts: 2, FirstFailed: at, LastFailed: at.Add(time.Second), Class: delivery.ClassAuth, Status: 401,
+		Attempts: 2, FirstFailed: at, LastFailed: at.Add(time.Second), Class: delivery.ClassAuth, Status: 401, Reason: "no",
 	}, all[0].Prior)
 	require.True(t, all[1].Deliveries[0].Poison)
 	require.Zero(t, all[1].Deliveries[0].OrderKey)

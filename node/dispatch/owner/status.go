@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"sync"
+	"time"
 
 	"penstock/emit"
 	"penstock/internal/delivery"
@@ -18,8 +19,9 @@ type controls struct {
 
 // control has one of its fields set.
 type control struct {
-	run    *emit.Control
-	failed error // why the last run ended early, or could not start
+	run        *emit.Control
+	failed     error     // why the last run ended early, or could not start
+	catchingUp time.Time // since when it waits for its first run
 }
 
 func (c *controls) set(ref delivery.EmitterRef, to control) {
@@ -28,7 +30,7 @@ func (c *controls) set(ref delivery.EmitterRef, to control) {
 	if c.of == nil {
 		c.of = map[delivery.EmitterRef]control{}
 	}
-	if c.of[ref] = to; to.run == nil && to.failed == nil {
+	if c.of[ref] = to; to.run == nil && to.failed == nil && to.catchingUp.IsZero() {
 		delete(c.of, ref)
 	}
 }
@@ -39,14 +41,22 @@ func (c *controls) all() map[delivery.EmitterRef]control {
 	return maps.Clone(c.of)
 }
 
+// slowStart is far above the time that a healthy node needs to catch up.
+const slowStart = 30 * time.Second
+
 // Statuses describes the emitters that this node runs, or cannot start. It is safe for concurrent use.
 func (r *Runners) Statuses(ctx context.Context) map[delivery.EmitterRef]emit.Status {
 	all := map[delivery.EmitterRef]emit.Status{}
 	for ref, c := range r.controls.all() {
-		if c.run == nil {
+		switch {
+		case c.failed != nil:
 			all[ref] = emit.Status{Held: "it cannot run: " + c.failed.Error()}
-		} else if s, err := c.run.Status(ctx); err == nil {
-			all[ref] = s
+		case c.run != nil:
+			if s, err := c.run.Status(ctx); err == nil {
+				all[ref] = s
+			}
+		case time.Since(c.catchingUp) > slowStart:
+			all[ref] = emit.Status{Held: "it cannot start, because its node does not catch up with the log"}
 		}
 	}
 	return all
