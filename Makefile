@@ -4,6 +4,7 @@
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
 # make test-connect    the connectors against real servers; test-systems includes it
 # make test-kubernetes the drill and the Kubernetes manual on real kubelets, in about 20 minutes
+# make screenshots     every page of the console into bin/screenshots, and the pictures in docs/images
 # make sim             whole clusters in virtual time, with new seeds, for FOR=5m; also sim-mutants
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make mutants         small random changes to the code, and those that no package test notices
@@ -158,6 +159,19 @@ bin/kumo:
 bin/duckdb:
 	@command -v g++ >/dev/null || { $(APT_INSTALL) g++; }
 	CGO_ENABLED=1 $(COMPILE) -C tools/duckdb build -ldflags=-s -o $(CURDIR)/$@ .
+
+# The console is tested in a real browser, also behind a proxy. The fonts are the first choices of its style sheet.
+.PHONY: console-deps screenshots
+test-systems soak: console-deps
+
+console-deps:
+	@{ command -v chromium && [ -d /usr/share/fonts/opentype/inter ] && [ -d /usr/share/fonts/truetype/jetbrains-mono ]; } >/dev/null || \
+		{ $(APT_INSTALL) chromium fonts-inter fonts-jetbrains-mono; }
+	tools/servers/install.sh axe-core nginx
+
+# ONLY selects pictures by a regular expression: make screenshots ONLY=troubled-overview
+screenshots: build-core console-deps
+	$(WITH_BINARY) $(GO) test -vet=off -count=1 -timeout 20m -run TestScreenshots ./test/console -screenshots '$(or $(ONLY),.)'
 
 .PHONY: chart-tools test-kubernetes
 test-systems soak: chart-tools

@@ -12,6 +12,8 @@ declare -A versions=(
 	[seaweedfs]=4.18
 	[dynalite]=4.0.0
 	[helm]=4.2.0
+	[axe-core]=4.14.1
+	[nginx]=debian
 	[kubernetes-1.34]=1.34.3
 	[kubernetes-1.30]=1.30.3
 )
@@ -51,9 +53,10 @@ fetch() {
 	helm) from_conda "kubernetes-helm=$version" ;;
 	kubernetes-1.34) from_conda kubernetes-{server,client}="$version" kubernetes-helm=4.2.0 etcd=3.4.16 coredns=1.8.4 ;;
 	kubernetes-1.30) from_conda kubernetes-{server,client}="$version" kubernetes-helm=3.19.0 etcd=3.4.16 coredns=1.8.4 ;;
-	dynalite)
+	nginx) from_debian nginx ;;
+	dynalite | axe-core)
 		need npm "apt-get install npm"
-		npm install --silent --no-package-lock --prefix "$dir" "dynalite@$version"
+		npm install --silent --no-package-lock --prefix "$dir" "$name@$version"
 		;;
 	esac
 }

@@ -72,10 +72,18 @@ func (i *Issuer) intercept(next http.Handler) http.Handler {
 	})
 }
 
+// ClientSecret returns the secret of the client Audience.
+func (i *Issuer) ClientSecret() string { return i.server.ClientSecret }
+
+// Queue makes the next login at the issuer that of this user. See Login.
+func (i *Issuer) Queue(name string, groups ...string) {
+	i.server.QueueUser(&mockoidc.MockUser{Subject: name, Email: name + "@example.com", EmailVerified: true, Groups: groups})
+}
+
 // Login goes through the authorization code flow and returns the ID token. Its subject is name, and its
 // verified email is name@example.com.
 func (i *Issuer) Login(name string, groups ...string) string {
-	i.server.QueueUser(&mockoidc.MockUser{Subject: name, Email: name + "@example.com", EmailVerified: true, Groups: groups})
+	i.Queue(name, groups...)
 	resp, err := i.client.PostForm(i.server.AuthorizationEndpoint(), url.Values{
 		"client_id": {Audience}, "response_type": {"code"}, "scope": {"openid email groups"},
 		"state": {"test"}, "redirect_uri": {"http://127.0.0.1/callback"},

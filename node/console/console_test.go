@@ -1,0 +1,168 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os/exec"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+)
+
+// The tests with a real API are in package node, and those with a browser in test/console.
+
+// withAPI returns a console whose API knows the token "good", and passes other routes than whoami to more.
+func withAPI(secret string, more http.HandlerFunc) *Console {
+	return New(Config{
+		NodeID: "n1", Logger: slog.New(slog.DiscardHandler), Secret: func() ([]byte, bool) { return []byte(secret), true },
+		Issuer: issuer{}, URL: "https://ops.example/console/",
+		API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Header.Get("Authorization") != "Bearer good":
+				w.WriteHeader(http.StatusUnauthorized)
+			case r.URL.Path == "/v1/whoami":
+				_, _ = io.WriteString(w, `{"name": "ada", "roles": [{"role": "viewer"}]}`)
+			default:
+				more(w, r)
+			}
+		}),
+	})
+}
+
+func emptyAnswer(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}") }
+
+// issuer takes the code for the token.
+type issuer struct{}
+
+func (issuer) Begin(_ context.Context, state, _ string) (string, error) {
+	return "https://id.example/?state=" + state, nil
+}
+func (issuer) End(_ context.Context, code, _, _ string) (string, error) { return code, nil }
+
+func request(method, page, form string, cookies ...*http.Cookie) *http.Request {
+	r := httptest.NewRequest(method, "https://ops.example/console/"+page, strings.NewReader(form))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	for _, c := range cookies {
+		r.AddCookie(c)
+	}
+	return r
+}
+
+func ask(c *Console, method, page, form string, cookies ...*http.Cookie) *http.Response {
+	w := httptest.NewRecorder()
+	c.ServeHTTP(w, request(method, page, form, cookies...))
+	return w.Result()
+}
+
+func session(c *Console) *http.Cookie { return ask(c, "POST", "login", "token=good").Cookies()[0] }
+
+func TestASessionHoldsAtEachNodeOfItsClusterForTwelveHours(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cookie, other := session(withAPI("ours", emptyAnswer)), withAPI("ours", emptyAnswer)
+		require.True(t, cookie.Secure)
+		require.Equal(t, http.StatusSeeOther, ask(withAPI("theirs", emptyAnswer), "GET", "jobs", "", cookie).StatusCode)
+		time.Sleep(12*time.Hour - time.Second)
+		require.Equal(t, http.StatusOK, ask(other, "GET", "jobs", "", cookie).StatusCode)
+		time.Sleep(time.Second)
+		require.Equal(t, "login?ended=1&next=jobs", ask(other, "GET", "jobs", "", cookie).Header.Get("Location"))
+	})
+}
+
+func TestTheIssuersAnswerCountsOnlyInTheBrowserThatAskedForIt(t *testing.T) {
+	c := withAPI("ours", emptyAnswer)
+	mine, theirs := ask(c, "GET", "sso?next=jobs", ""), ask(c, "GET", "sso", "")
+	at, err := mine.Location()
+	require.NoError(t, err)
+	callback := "callback?code=good&state=" + at.Query().Get("state")
+	require.Equal(t, http.StatusBadRequest, ask(c, "GET", callback, "").StatusCode)
+	require.Equal(t, http.StatusBadRequest, ask(c, "GET", callback, "", theirs.Cookies()...).StatusCode)
+	require.Equal(t, http.StatusUnauthorized, ask(c, "GET", strings.Replace(callback, "good", "forged", 1), "", mine.Cookies()...).StatusCode)
+	require.Equal(t, "jobs", ask(c, "GET", callback, "", mine.Cookies()...).Header.Get("Location"))
+}
+
+func TestALoginNeverLeadsToAnotherSite(t *testing.T) {
+	c := withAPI("ours", emptyAnswer)
+	for _, next := range []string{"//evil.example", "https://evil.example", `/\evil.example`, ".//evil.example", "javascript:x", "../v1/status", "jobs\r\nX: y"} {
+		require.Equal(t, "./", ask(c, "POST", "login?next="+url.QueryEscape(next), "token=good").Header.Get("Location"), next)
+	}
+}
+
+// slowBrowser tells the test of each write.
+type slowBrowser struct {
+	http.ResponseWriter
+	got      chan string
+	deadline time.Time
+}
+
+func (b *slowBrowser) Write(p []byte) (int, error) {
+	b.got <- string(p)
+	return len(p), nil
+}
+
+func (b *slowBrowser) SetWriteDeadline(at time.Time) error {
+	b.deadline = at
+	return nil
+}
+
+func TestADownloadStreamsAndBreaksOffVisibly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		browser, limit := &slowBrowser{ResponseWriter: httptest.NewRecorder(), got: make(chan string)}, time.Now().Add(time.Hour)
+		var first string
+		c := withAPI("ours", func(w http.ResponseWriter, r *http.Request) {
+			first = r.RemoteAddr + " " + r.Host + " " + r.TLS.ServerName
+			_ = http.NewResponseController(w).SetWriteDeadline(limit)
+			_, _ = io.WriteString(w, " the start")
+			first += <-browser.got // this would block for ever if the console waited for the end
+			panic(http.ErrAbortHandler)
+		})
+		r := request("POST", "backup", "", session(c))
+		require.PanicsWithError(t, http.ErrAbortHandler.Error(), func() { c.ServeHTTP(browser, r) })
+		require.Equal(t, r.RemoteAddr+" ops.example ops.example the start", first)
+		require.Equal(t, limit, browser.deadline)
+	})
+}
+
+func TestAShownCommandGivesAShellExactlyTheValue(t *testing.T) {
+	for _, value := range []string{"order.paid", "order.*", "a b", "it's $(id) `id` \"x\" \\ !", "~", "a\nb\t'\\", "\u202e\x1b[2Jé"} {
+		line := visible(command("--type", value, "--empty", ""))
+		out, err := exec.Command("bash", "-c", `penstock() { printf '%s|' "$@"; }; `+line).Output()
+		if errors.Is(err, exec.ErrNotFound) {
+			t.Skip("needs bash")
+		}
+		require.NoError(t, err)
+		require.Equal(t, "--type|"+value+"|", string(out), line)
+	}
+}
+
+func TestAChartLeavesAGapEmpty(t *testing.T) {
+	h := apitype.History{To: time.Unix(5, 0), Step: apitype.Duration(time.Second)}
+	for _, second := range []int64{0, 1, 3, 4} {
+		h.Points = append(h.Points, apitype.Point{At: time.Unix(second, 0), Rates: apitype.Rates{Accepted: 5}})
+	}
+	require.Equal(t, "M 0,50 250,50h0M 750,50 1000,50h0", accepted.curve(h, 10).Line)
+}
+
+func TestHighlightingKeepsEveryCharacterAndBoundsItsOutput(t *testing.T) {
+	text := func(data []byte) (all string) {
+		tokens, _ := highlight(data)
+		for _, token := range tokens {
+			all += token.Text
+		}
+		return all
+	}
+	require.Equal(t, "{\n  \"a\\\"\": [\n    -1.5e+3,\n    \"é:\"\n  ]\n}", text([]byte(`{"a\"":[-1.5e+3,"é:"]}`)))
+	deep := append(bytes.Repeat([]byte("["), 5000), bytes.Repeat([]byte("]"), 5000)...)
+	require.Equal(t, string(deep), text(deep))
+	require.Less(t, len(text(bytes.Repeat([]byte("1"), 1<<20))), maxData+10)
+}

@@ -1,0 +1,303 @@
+package node
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"html"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client"
+	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/testbucket"
+	"penstock/node/access"
+	"penstock/node/config"
+)
+
+// site is a node with a console, and a browser without scripts.
+type site struct {
+	*running
+	home    string
+	browser *http.Client
+	tokens  map[string]string // by role; root has all roles
+	file    string            // of the tokens
+}
+
+func startSite(t *testing.T, cfg config.Config) *site {
+	s := &site{running: start(t, cfg), home: "http://" + cfg.Node.HTTP + "/console/", browser: bubble.Client(t)}
+	s.browser.Jar, _ = cookiejar.New(nil) // fails never
+	t.Cleanup(func() { s.stop(); require.NoError(t, s.wait()) })
+	return s
+}
+
+func startSiteWithTokens(t *testing.T) *site {
+	keys := &site{file: filepath.Join(t.TempDir(), "tokens.yaml"), tokens: map[string]string{}}
+	for _, role := range []string{"root", "viewer", "producer"} {
+		keys.tokens[role] = access.NewToken()
+	}
+	keys.writeTokens(t)
+	cfg := single(t)
+	cfg.Auth.Tokens = "${file:" + keys.file + "}"
+	s := startSite(t, cfg)
+	s.file, s.tokens = keys.file, keys.tokens
+	return s
+}
+
+func (s *site) writeTokens(t *testing.T) {
+	allow := map[string]string{"root": `admin, operator, "producer:*", "consumer:*"`, "viewer": "viewer", "producer": `"producer:*"`}
+	text := "tokens:\n"
+	for name, token := range s.tokens {
+		hash, err := access.Hash(token)
+		require.NoError(t, err)
+		text += fmt.Sprintf("  - {name: %s, hash: %q, allow: [%s]}\n", name, hash, allow[name])
+	}
+	require.NoError(t, os.WriteFile(s.file, []byte(text), 0o600))
+}
+
+type page struct {
+	*http.Response
+	html string
+}
+
+// visit follows redirects. With a form, it posts. headers are pairs of a name and a value.
+func (s *site) visit(address string, form url.Values, headers ...string) page {
+	s.t.Helper()
+	if !strings.HasPrefix(address, "http") {
+		address = s.home + address
+	}
+	req, err := http.NewRequest(map[bool]string{true: "GET", false: "POST"}[form == nil], address, strings.NewReader(form.Encode()))
+	require.NoError(s.t, err)
+	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Set(headers[i], headers[i+1])
+	}
+	req.Host = cmp.Or(req.Header.Get("Host"), req.Host)
+	resp, err := s.browser.Do(req)
+	require.NoError(s.t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	require.NoError(s.t, err)
+	return page{resp, string(body)}
+}
+
+func (s *site) logIn(role string) page {
+	return s.visit("login", url.Values{"token": {s.tokens[role]}})
+}
+
+func (p page) at() string { return p.Request.URL.Path }
+
+func TestOnlyAValidTokenWithARoleBeginsASession(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSiteWithTokens(t)
+		require.Equal(t, "/console/login", s.visit("http://"+s.cfg.Node.HTTP, nil).at())
+		require.Equal(t, 401, s.logIn("nobody").StatusCode)
+		require.Contains(t, s.logIn("producer").html, "needs the role viewer")
+		asked := s.visit("jobs?state=done", nil)
+		require.Equal(t, "/console/login", asked.at())
+
+		first := s.visit(asked.Request.URL.String(), url.Values{"token": {s.tokens["viewer"]}}, "X-Forwarded-Proto", "http")
+		require.Equal(t, s.home+"jobs?state=done", first.Request.URL.String(), "the login leads to the page that was asked for")
+		cookie := first.Request.Response.Cookies()[0]
+		require.True(t, cookie.HttpOnly && cookie.SameSite == http.SameSiteLaxMode && !cookie.Secure, cookie.String())
+		require.NotContains(t, cookie.Value, s.tokens["viewer"])
+		require.Equal(t, 401, s.visit("http://"+s.cfg.Node.HTTP+"/v1/status", nil, "Cookie", cookie.Name+"="+cookie.Value).StatusCode, "the API takes no cookie")
+
+		require.Equal(t, "/console/login", s.visit("logout", url.Values{}).at())
+		require.Equal(t, "/console/login", s.visit("", nil).at())
+		require.Equal(t, "/console/login", s.visit("", nil, "Cookie", cookie.Name+"=AAAA"+cookie.Value[4:]).at())
+		require.True(t, s.visit("login", url.Values{"token": {s.tokens["viewer"]}}, "X-Forwarded-Proto", "https").Request.Response.Cookies()[0].Secure)
+	})
+}
+
+func TestASessionEndsWithItsToken(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSiteWithTokens(t)
+		require.Equal(t, "/console/", s.logIn("viewer").at())
+		delete(s.tokens, "viewer")
+		s.writeTokens(t)
+		time.Sleep(2 * tokensPoll)
+		require.Contains(t, s.visit("", nil).html, "Your session has ended")
+	})
+}
+
+func TestOtherSitesCannotUseTheConsoleOfAnOpenNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSite(t, single(t))
+		s.putChannel("orders")
+		const pause = "emitter?channel=orders&name=out&do=pause"
+		for _, header := range [][]string{{"Sec-Fetch-Site", "cross-site"}, {"Sec-Fetch-Site", "same-site"}, {"Origin", "http://evil.example"}, {"Host", "evil.example"}} {
+			require.Equal(t, 403, s.visit(pause, url.Values{}, append(header, "Sec-Fetch-Dest", "document")...).StatusCode, header)
+		}
+		rebound := s.visit("", nil, "Host", "evil.example", "Sec-Fetch-Site", "same-origin")
+		require.Equal(t, 403, rebound.StatusCode)
+		require.NotContains(t, rebound.html, "orders")
+		require.Equal(t, 403, s.visit("events", nil, "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "image").StatusCode)
+
+		linked := s.visit(pause, nil, "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document")
+		require.Contains(t, linked.html, "orders / out is working", "a link from elsewhere opens a page, and changes nothing")
+		policy := linked.Header.Get("Content-Security-Policy")
+		require.Contains(t, policy, "frame-ancestors 'none'")
+		require.NotContains(t, policy, "unsafe")
+		require.Contains(t, s.visit(pause, url.Values{}, "Sec-Fetch-Site", "same-origin").html, "Paused orders / out")
+	})
+}
+
+func TestTheConsoleCanBeSwitchedOff(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		cfg.Console.Enabled = false
+		s := startSite(t, cfg)
+		for _, path := range []string{"/", "/console", "/console/", "/console/login"} {
+			require.Equal(t, 404, s.visit("http://"+cfg.Node.HTTP+path, nil).StatusCode, path)
+		}
+	})
+}
+
+func TestTheConsoleOfAStandbyNamesTheHolder(t *testing.T) {
+	server := testbucket.InMemory(t)
+	holder := startSite(t, inBucketOf(t, server))
+	standby := runNode(t, inBucketOf(t, server))
+	<-standby.standby
+	p := holder.visit("http://"+standby.cfg.Node.HTTP, nil)
+	standby.stop()
+	require.NoError(t, standby.wait())
+	require.Equal(t, 503, p.StatusCode)
+	require.Contains(t, p.html, "the holder is n1 at "+holder.cfg.Node.HTTP)
+}
+
+const hostileText = `<script>x("'&</script>` + "\u202e"
+
+// startTroubledSite has hostile text in ids, types, keys, data, answers and reasons. Its home is behind a proxy with a prefix.
+func startTroubledSite(t *testing.T) (*site, *client.Client) {
+	s := startSiteWithTokens(t)
+	destination := bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "SECRET\x1b"+hostileText, http.StatusUnprocessableEntity)
+	}))
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.cfg.Node.HTTP})
+	proxy.Transport = bubble.Transport(t)
+	s.home = bubble.Server(t, http.StripPrefix("/ops", proxy)).URL + "/ops/console/"
+	api, err := client.New(client.Config{Addresses: []string{s.cfg.Node.HTTP}, Token: s.tokens["root"], Transport: bubble.Transport(t)})
+	require.NoError(t, err)
+	event, err := json.Marshal(map[string]any{
+		"specversion": "1.0", "id": hostileText, "source": "test", "type": hostileText, "partitionkey": hostileText, "data": []string{"SECRET", hostileText},
+	})
+	require.NoError(t, err)
+	for name, order := range map[string]string{"dead": "none", "parked": "key"} {
+		spec := fmt.Appendf(nil, `{"semantics":"at-least-once","order":%q,"emitters":[{"name":"out","kind":"webhook","webhook":{"url":%q}}]}`, order, destination.URL)
+		_, err = api.PutChannel(t.Context(), name, spec, client.PutOptions{Reason: hostileText})
+		require.NoError(t, err)
+		_, err = api.Send(t.Context(), name, event, "application/cloudevents+json", client.SendOptions{})
+		require.NoError(t, err)
+	}
+	time.Sleep(30 * time.Second)
+	return s, api
+}
+
+var (
+	linkPattern = regexp.MustCompile(`(?:href|src)="([^"#]+)`)
+	postPattern = regexp.MustCompile(`method="post" action="([^"]+)"`)
+)
+
+// crawl visits all pages that links lead to, except for other time ranges. It returns them, and the addresses of their forms.
+func (s *site) crawl() (pages map[string]page, posts map[string]bool) {
+	pages, posts = map[string]page{}, map[string]bool{}
+	for queue := []string{"./", "find?q=" + url.QueryEscape(hostileText)}; len(queue) > 0; queue = queue[1:] {
+		if _, seen := pages[queue[0]]; seen || strings.Contains(queue[0], "last=") {
+			continue
+		}
+		p := s.visit(strings.TrimPrefix(queue[0], "./"), nil)
+		pages[queue[0]] = p
+		for _, m := range linkPattern.FindAllStringSubmatch(p.html, -1) {
+			require.NotRegexp(s.t, `^(/|\w+:)`, m[1], "a link in %s is not relative", queue[0])
+			queue = append(queue, html.UnescapeString(m[1]))
+		}
+		for _, m := range postPattern.FindAllStringSubmatch(p.html, -1) {
+			posts[html.UnescapeString(m[1])] = true
+		}
+	}
+	delete(posts, "logout")
+	return pages, posts
+}
+
+func startingWith(t *testing.T, prefix string, addresses map[string]bool) string {
+	for address := range addresses {
+		if strings.HasPrefix(address, prefix) {
+			return address
+		}
+	}
+	require.FailNow(t, "no form posts to "+prefix)
+	return ""
+}
+
+func TestEveryPageShowsHostileTextAsTextBehindAProxy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, _ := startTroubledSite(t)
+		s.logIn("root")
+		_, posts := s.crawl()
+		require.Contains(t, s.visit(startingWith(t, "replay?", posts), url.Values{"reason": {hostileText}}).html, "The replay has begun")
+		time.Sleep(5 * time.Second)
+		pages, _ := s.crawl()
+		showing := map[string]bool{}
+		for address, p := range pages {
+			require.Equal(t, 200, p.StatusCode, "%s\n%s", address, s.log.String())
+			require.True(t, strings.HasPrefix(p.at(), "/ops/console/"), address)
+			require.NotRegexp(t, "<script>|[\u202e\x1b]| style=| on[a-z]+=|ZgotmplZ", p.html, address)
+			if strings.Contains(p.html, `&lt;script&gt;x(&#34;&#39;&amp;&lt;/script&gt;\u202e`) {
+				showing[strings.TrimPrefix(p.at(), "/ops/console/")] = true
+			}
+		}
+		require.Subset(t, showing, map[string]bool{"": true, "find": true, "events": true, "event": true, "emitter": true, "dead-letters": true, "audit": true})
+	})
+}
+
+func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, api := startTroubledSite(t)
+		s.logIn("root")
+		_, posts := s.crawl()
+		require.Greater(t, len(posts), 15)
+		s.logIn("viewer")
+		pages, offered := s.crawl()
+		require.Empty(t, offered)
+		require.Contains(t, pages["dead-letters"].html, "Needs the role operator.")
+		require.Equal(t, 403, pages["audit"].StatusCode)
+		for address, p := range pages {
+			require.NotContains(t, p.html, "SECRET", address)
+		}
+		for address := range posts {
+			refused := s.visit(address, url.Values{"reason": {"why not"}, "data": {"{}"}})
+			require.Equal(t, 403, refused.StatusCode, address)
+			require.Contains(t, refused.html, "You may not do this")
+		}
+		trail, err := api.AuditPage(t.Context(), client.AuditOptions{Result: "rejected"})
+		require.NoError(t, err)
+		require.Contains(t, trail.Records[0].Actor, "viewer")
+	})
+}
+
+func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, api := startTroubledSite(t)
+		s.logIn("root")
+		_, posts := s.crawl()
+		discard, reason := startingWith(t, "discard?channel=dead&count=1&", posts), url.Values{"reason": {"test"}}
+		_, err := api.Send(t.Context(), "dead", []byte("{}"), "application/json", client.SendOptions{Header: http.Header{"Penstock-Type": {hostileText}, "Penstock-Key": {"k"}}})
+		require.NoError(t, err)
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 409, s.visit(strings.Replace(discard, "count=1", "count=0", 1), reason).StatusCode)
+		require.Contains(t, s.visit(discard, reason).html, "Discarded 1 event")
+		require.Contains(t, s.visit("dead-letters?channel=dead", nil).html, "1 dead letter, 1 cause")
+	})
+}

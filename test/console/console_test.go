@@ -1,0 +1,445 @@
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"github.com/stretchr/testify/require"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/systems"
+)
+
+// story is one cluster and one browser. Each step leaves them as the next one needs them.
+type story struct {
+	*shop
+	b     *browser
+	home  string
+	pages [][2]string
+	job   string
+	posts map[string]bool // the addresses of all actions that the admin was offered
+}
+
+func TestABrowserCanDoEverythingThatTheConsoleOffers(t *testing.T) {
+	systems.Only(t)
+	c := startCluster(t)
+	s := &story{shop: openShop(t, c), b: startBrowser(t), home: consoleOf(c.nodes[0]), posts: map[string]bool{}}
+	c.startOutsider()
+	s.put(t, "archive", strings.ReplaceAll(paymentsSpec(true), "shipping", "warehouse"))
+	refund := s.breakAll(t)
+	s.job = s.slowReplay(t, "order.paid").ID
+	s.pages = append(pages(refund, s.job), [2]string{"gap", "source?channel=archive&name=bank"})
+
+	s.b.run("a token logs in, and the first page names each cause", s.loginByToken)
+	s.b.run("every page is accessible, and fits a phone", s.tour)
+	s.b.run("a viewer can do nothing, and sees no payload or answer", s.viewer)
+	s.b.run("a refresh moves nothing that a person holds", s.holding)
+	s.b.run("a job is paused, resumed and cancelled", s.controlJob)
+	s.b.run("a group is exported, tried, replayed and discarded", s.deadLetters)
+	s.b.run("an emitter is tested, retried, paused and drained", s.emitter)
+	s.b.run("a source is tested, paused and led over a gap", s.source)
+	s.b.run("events are sent, found and followed", s.searchAndTail)
+	s.b.run("a spec is edited without its secrets", s.editSpec)
+	s.b.run("hostile text is only text", s.hostileText)
+	s.b.run("the pages work without scripts", s.withoutScripts)
+	s.b.run("another site can neither post nor frame", s.otherSite)
+	s.b.run("OIDC logs in behind a proxy with a prefix", s.proxyAndOIDC)
+	s.b.run("members are changed, and a backup is taken", s.members)
+	s.b.run("an open page survives the death of the leader", s.leaderDies)
+}
+
+func (s *story) loginByToken(t *testing.T) {
+	b := s.b
+	b.open("http://" + s.nodes[0].HTTP + "/")
+	b.fill("[name=token]", "wrong")
+	b.click("main", "Log in with a token")
+	b.shows("does not accept the token")
+	b.fill("[name=token]", rootToken)
+	b.click("main", "Log in with a token")
+	b.shows("Logged in as", "need attention", "github/ci has been down")
+	for _, cause := range []string{"no healthy upstream", "currency is required", "the address has no postcode"} {
+		b.comesToShow(cause)
+	}
+	require.Empty(t, eval[string](b, "document.cookie"), "no script can read the session")
+	b.do(chromedp.KeyEvent("/"))
+	require.Equal(t, "search", eval[string](b, "document.activeElement.id"))
+}
+
+func (s *story) tour(t *testing.T) {
+	b := s.b
+	b.open(s.home + "cluster")
+	b.comesToShow("Join n4")
+	for _, page := range s.pages {
+		b.open(s.home + page[1])
+		require.NotContains(t, b.text(), "has a bug", page[0])
+		for _, address := range eval[[]string](b, `[...document.querySelectorAll("main form[method=post]")].map(f => f.action)`) {
+			s.posts[address] = true
+		}
+		eval[bool](b, `document.querySelectorAll("details").forEach(d => d.open = true), true`)
+		b.checkAccessibility(page[0])
+		b.resize(390, 800)
+		cut := eval[[]string](b, `[document.documentElement, ...document.querySelectorAll(".card")].filter(e => e.scrollWidth > e.clientWidth + 1).map(e => e.innerText.slice(0, 60))`)
+		if len(cut) > 0 {
+			t.Errorf("%s does not fit a phone: %q", page[0], cut)
+		}
+		b.resize(1400, 900)
+	}
+}
+
+func (s *story) viewer(t *testing.T) {
+	b := s.b
+	b.logIn(s.home, viewerToken)
+	defer b.logIn(s.home, rootToken)
+	for _, page := range slices.DeleteFunc(slices.Clone(s.pages), func(p [2]string) bool { return p[0] == "login" }) {
+		b.open(s.home + page[1])
+		usable := eval[[]string](b, `[...document.querySelectorAll("main button:enabled")].filter(e => e.form.method === "post").map(e => e.textContent)`)
+		require.Empty(t, usable, page[0])
+		if eval[bool](b, `document.querySelector("button:disabled") !== null`) {
+			b.shows("Needs the role")
+		}
+		require.NotRegexp(t, "KB-220|currency is required|no healthy upstream|postcode|records 100", eval[string](b, "document.documentElement.outerHTML"), page[0])
+	}
+	maps.DeleteFunc(s.posts, func(address string, _ bool) bool { return strings.Contains(address, "/login") })
+	for _, kind := range []string{"send", "channel", "try", "replay", "discard", "export", "backup", "do=test", "do=retry", "do=pause",
+		"do=drain", "do=skip", "do=cancel", "do=transfer", "do=join", "do=remove"} {
+		require.Contains(t, fmt.Sprint(s.posts), kind)
+	}
+	for address := range s.posts {
+		b.loads(func() {
+			eval[bool](b, fmt.Sprintf(`document.body.appendChild(Object.assign(document.createElement("form"), {method: "post", action: %q})).submit(), true`, address))
+		})
+		require.Equal(t, "You may not do this", eval[string](b, `document.querySelector("h1").innerText`), address)
+	}
+}
+
+func (s *story) holding(t *testing.T) {
+	b := s.b
+	b.open(s.home)
+	b.resize(1400, 500)
+	defer b.resize(1400, 900)
+	eval[bool](b, `window.link = document.querySelector("#ledger a"), link.focus({focusVisible: true}),
+		getSelection().selectAllChildren(document.querySelector("#findings b")), window.chosen = String(getSelection()),
+		window.top0 = link.getBoundingClientRect().top, window.flow0 = document.querySelector("#flow").innerHTML, true`)
+	s.send(t, "orders", "order.created", "c-1", 1)
+	b.until(`document.querySelector("#flow").innerHTML !== flow0 || !` + refreshNow)
+	b.shows("Held while you use it")
+	require.True(t, eval[bool](b, `document.activeElement === link && chosen !== "" && String(getSelection()) === chosen &&
+		scrollY > 0 && Math.abs(link.getBoundingClientRect().top - top0) < 1`))
+
+	b.open(s.home)
+	require.Zero(t, eval[int](b, `Object.defineProperty(document, "hidden", {value: true}); window.calls = 0; window.fetch = () => calls++;`+refreshNow+"; calls"),
+		"a hidden tab asks for nothing")
+}
+
+func (s *story) controlJob(*testing.T) {
+	b := s.b
+	b.open(s.home + "jobs?state=done")
+	b.shows("No jobs")
+	b.fill("[name=state]", "running")
+	b.click("main", "Filter")
+	b.click("#list", "orders / billing")
+	for _, step := range [][2]string{{"Pause", "paused"}, {"Resume", "running"}, {"Cancel", "cancelled"}} {
+		b.click("#actions", step[0])
+		b.shows("The replay is "+step[1], "penstock job "+strings.ToLower(step[0])+" "+s.job)
+	}
+}
+
+func (s *story) deadLetters(t *testing.T) {
+	b := s.b
+	b.open(s.home)
+	b.click("#findings", "Inspect and replay")
+	b.shows("15 dead letters, 2 causes", "Replay 12", "penstock dlq replay --channel orders --emitter billing")
+	b.click("#group", "Try one")
+	b.shows("it has failed again")
+
+	billing, err := s.api.Emitter(t.Context(), "orders", "billing")
+	require.NoError(t, err)
+	owner := s.nodes[slices.IndexFunc(s.nodes, func(n launch.Node) bool { return n.ID == billing.Ledger.Owner })]
+	b.open(consoleOf(owner) + "dead-letters?type=order.refunded") // the session holds at every node
+	b.press("#group", "Export from")
+	records, err := os.ReadFile(b.downloaded(".ndjson"))
+	require.NoError(t, err)
+	require.Contains(t, string(records), "order.refunded")
+
+	s.billingRefuses.Store(false)
+	b.click("#group", "Try one")
+	b.shows("the destination has accepted it", "Replay 11")
+	s.billingRefuses.Store(true)
+	s.send(t, "orders", "order.refunded", "c-late", 1)
+	s.awaitEmitter(t, "orders", "billing", func(e apitype.Emitter) bool { return e.Ledger.Dead == 15 })
+	s.billingRefuses.Store(false)
+	b.comesToShow("12 dead letters")
+	b.click("#group", "Replay 11")
+	b.comesToShow("The replay is done: 11 delivered")
+
+	b.open(s.home + "dead-letters?emitter=billing")
+	b.shows("4 dead letters, 2 causes") // the late one is untouched
+	b.confirm("#group", "Discard…", "Discard 3 events")
+	b.shows("Discarded 3 events")
+	b.open(s.home + "dead-letters?emitter=billing")
+	b.click("#group", "ord-")
+	b.shows("An attempt got 422", "currency is required", "Became a dead letter", "c-late")
+	b.click("#deliveries", "Replay to billing")
+	b.shows("the destination has accepted it")
+}
+
+func (s *story) emitter(t *testing.T) {
+	b := s.b
+	b.open(s.home + "emitter?channel=github&name=ci")
+	b.click("#actions", "Test")
+	b.shows("The test has failed", "no healthy upstream", "penstock emitter test github/ci")
+	s.ciIsDown.Store(false)
+	b.click("#actions", "Test")
+	b.shows("The test has passed")
+	b.click("#actions", "Try now")
+	b.comesToShow("github / ci is working")
+	b.click("#actions", "Pause")
+	b.shows("github / ci is paused")
+	b.click("#actions", "Resume")
+	b.shows("Resumed github / ci")
+	b.confirm("#actions", "Drain…", "Drain this emitter")
+	b.shows("github / ci takes no new events")
+	b.open(s.home + "audit?action=channel.put&target=github")
+	b.shows("a reason from the browser", "ada")
+
+	s.shippingRefuses.Store(false)
+	b.open(s.home)
+	b.click("#findings", "Try now")
+	b.shows("payments / shipping tries again now")
+	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })
+}
+
+func (s *story) source(*testing.T) {
+	b := s.b
+	b.open(s.home + "channel?name=archive")
+	b.click("main", "bank")
+	b.shows("has stopped at a gap", "the records 100 to 180 are deleted")
+	b.click("#actions", "Test")
+	b.shows("The test has passed")
+	b.click("#actions", "Try now")
+	b.shows("penstock source retry archive/bank")
+	b.comesToShow("Skip the gap…")
+	b.confirm("#actions", "Skip the gap…", "Accept the loss")
+	b.comesToShow("archive / bank is running")
+	b.click("#actions", "Pause")
+	b.comesToShow("archive / bank is paused")
+	b.click("#actions", "Resume")
+	b.shows("Resumed archive / bank")
+}
+
+func (s *story) searchAndTail(t *testing.T) {
+	b := s.b
+	b.open(s.home + "events?channel=orders")
+	b.press("main", "Send a test event…")
+	b.fill("details [name=data]", `{"greeting": "from the browser"}`)
+	b.click("details form", "Send")
+	b.shows("Accepted 1 event", "penstock.test", `"greeting": "from the browser"`)
+
+	b.open(s.home + "events?channel=orders")
+	b.fill("[name=filter]", "data.customer ==")
+	b.click("#filters", "Search")
+	b.shows("The search has a mistake")
+	b.fill("[name=filter]", `has(data.customer) && data.customer == "c-tail"`)
+	b.click("#filters", "Search")
+	b.shows("No event matches")
+	b.click("main", "Follow live")
+	var sent apitype.SentEvent
+	for range 2 {
+		s.send(t, "orders", "order.created", "c-other", 1)
+		sent = s.send(t, "orders", "order.created", "c-tail", 1)
+		b.comesToShow(sent.ID)
+	}
+	require.Equal(t, 2, eval[int](b, `document.querySelector("#found").rows.length`))
+
+	b.fill("#search", sent.ID)
+	b.loads(func() { b.do(chromedp.Focus(chromedp.CSS("#search")), chromedp.KeyEvent(kb.Enter)) })
+	b.shows("order.created "+sent.ID, "KB-220")
+}
+
+func (s *story) editSpec(t *testing.T) {
+	b := s.b
+	edit := func(from, to string) {
+		file := eval[string](b, "file.value")
+		require.Contains(t, file, from)
+		b.fill("#file", strings.Replace(file, from, to, 1))
+		b.click("main", "Show the difference")
+	}
+	b.open(s.home + "channel?name=orders")
+	require.NotContains(t, eval[string](b, "file.value"), webhookKey)
+	edit("order: none", "order: sideways")
+	line := eval[int](b, `file.value.split("\n").findIndex(l => l.includes("sideways")) + 1`)
+	b.shows(fmt.Sprint("Line ", line))
+	b.checkAccessibility("mistakes")
+	edit("order: sideways", "order: none")
+	edit("/warehouse", "/elsewhere")
+	b.shows("differs from the stored URL")
+	edit("/elsewhere", "/warehouse")
+	edit("concurrency: 16", "concurrency: 7")
+	b.shows("1 change to orders", "emitters[warehouse].concurrency", "+ 7")
+	b.checkAccessibility("difference")
+	b.click("main", "Apply")
+	b.shows("orders is now at version 2")
+	s.lastKey.Store("")
+	s.send(t, "orders", "order.created", "c-1", 1)
+	s.awaitEmitter(t, "orders", "warehouse", func(e apitype.Emitter) bool { return e.Ledger.Pending == 0 })
+	require.Equal(t, webhookKey, s.lastKey.Load(), "the edit has kept the value that it could not see")
+
+	b.open(s.home + "channel")
+	edit("name: orders", "name: evil")
+	b.click("main", "Apply")
+	edit("concurrency: ", "concurrency: 2 # ")
+	s.put(t, "evil", `"order":"none","emitters":[{"name":"print","kind":"stdout"},{"name":"evil","kind":"webhook","webhook":{"url":"URL/evil"}}]`)
+	b.click("main", "Apply")
+	b.shows("evil has changed meanwhile")
+}
+
+func (s *story) hostileText(t *testing.T) {
+	b := s.b
+	event, err := json.Marshal([]map[string]any{{
+		"specversion": "1.0", "id": hostile, "source": "evil", "type": hostile, "partitionkey": hostile, "data": map[string]string{hostile: hostile + "\x1b"},
+	}})
+	require.NoError(t, err)
+	var sent apitype.SendResult
+	s.retry(t, "send", func() (err error) {
+		sent, err = s.api.Send(t.Context(), "evil", event, batchType, client.SendOptions{Detail: true})
+		return err
+	})
+	s.awaitEmitter(t, "evil", "evil", func(e apitype.Emitter) bool { return e.Ledger.Dead == 1 })
+	check := func(text string) {
+		t.Helper()
+		b.comesToShow(text)
+		require.NotRegexp(t, "[\u202e\x1b]", b.text())
+		require.True(t, eval[bool](b, `!window.hacked && !document.querySelector("img, body script")`))
+	}
+	for _, page := range []string{"", "emitter?channel=evil&name=evil", "event?channel=evil&position=" + sent.Events[0].Position.String(), "dead-letters?channel=evil"} {
+		b.open(s.home + page)
+		check(hostileShown)
+	}
+	b.fill("#reason", hostile)
+	b.click("#group", "Replay 1")
+	check("1 failed again")
+	for _, page := range []string{"jobs", "events?channel=evil", "audit"} {
+		b.open(s.home + page)
+		check("<script>window.hacked=1</script>")
+	}
+	check(hostileShown)
+}
+
+func (s *story) withoutScripts(*testing.T) {
+	b := s.b
+	b.scripts(false)
+	defer b.scripts(true)
+	b.open(s.home + "dead-letters?channel=evil")
+	b.until(`document.querySelector("#live").hidden`)
+	b.confirm("#group", "Discard…", "Discard 1 event")
+	b.shows("Discarded 1 event")
+}
+
+func (s *story) otherSite(t *testing.T) {
+	b := s.b
+	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		_, _ = io.WriteString(w, `<main><iframe src="`+s.home+`"></iframe>
+			<form method="post" action="`+s.home+`emitter?channel=orders&name=billing&do=pause"><button>Win</button></form></main>`)
+	}))
+	defer site.Close()
+	b.open(site.URL) // another port of the same host, so the browser does send the cookie
+	eventually(t, "the browser refuses the frame", func() error {
+		if all := b.takeComplaints(); !strings.Contains(fmt.Sprint(all), "frame-ancestors") {
+			return fmt.Errorf("it has said %q", all)
+		}
+		return nil
+	})
+	b.click("main", "Win")
+	b.shows("came from another site")
+	billing, err := s.api.Emitter(t.Context(), "orders", "billing")
+	require.NoError(t, err)
+	require.False(t, billing.Ledger.Paused)
+}
+
+func (s *story) proxyAndOIDC(t *testing.T) {
+	b, proxy := s.b, s.startProxy()
+	b.open(proxy)
+	b.shows("Log in with single sign-on")
+	b.open(proxy + "console/emitter?channel=orders&name=billing")
+	s.issuer.Queue("olga", "on-call")
+	b.click("main", "Log in with single sign-on")
+	b.shows("olga@example.com", "orders / billing is")
+	b.click("#actions", "Test")
+	b.shows("The test has passed")
+	for _, section := range []string{"Overview", "Events", "Channels", "Emitters", "Dead letters", "Jobs", "Cluster", "Audit"} {
+		b.click("nav", section)
+		require.Equal(t, "grid", eval[string](b, "getComputedStyle(document.body).display"), "the style sheet is loaded")
+		require.Empty(t, eval[[]string](b, fmt.Sprintf(`[...document.querySelectorAll("[href], [src], [action]")]
+			.map(e => e.href ?? e.src ?? new URL(e.getAttribute("action"), location).href).filter(address => !address.startsWith(%q))`, proxy+"console/")))
+	}
+	require.Regexp(t, `emitter\.test.*\s+.*\s*oidc:olga@example.com`, b.text())
+	b.click("nav", "Log out")
+	b.open(proxy)
+	b.shows("Log in with a token")
+}
+
+func (s *story) members(t *testing.T) {
+	b := s.b
+	_, followers := s.roles(t)
+	b.open(s.home + "cluster")
+	b.shows("The cluster can lose 1 node")
+	b.press("#member-"+followers[0].ID, "Remove…")
+	b.shows("has 2 voters and needs 2 for a majority. It then cannot lose a node.")
+	b.click("#member-"+followers[0].ID, "Make it the leader")
+	b.shows("Leadership has moved to " + followers[0].ID)
+	b.until(fmt.Sprintf(`document.querySelector("#member-%s").innerText.includes("Leader") || !%s`, followers[0].ID, refreshNow))
+
+	b.click("#joiners", "Join n4")
+	b.shows("n4 has joined")
+	eventually(t, "n4 has caught up, and gets a vote", func() error {
+		b.open(s.home + "cluster")
+		b.comesToShow("Give it a vote")
+		if b.click("#member-n4", "Give it a vote"); !strings.Contains(b.text(), "n4 is a voter") {
+			return fmt.Errorf("the page says: %s", b.text())
+		}
+		return nil
+	})
+	b.confirm("#member-n4", "Remove…", "Remove n4")
+	b.shows("n4 is removed")
+
+	b.press("main", "Take a backup…")
+	b.fill("details[open] [name=reason]", "before the upgrade")
+	b.press("details[open] form", "Download the backup")
+	binary, err := launch.Binary()
+	require.NoError(t, err)
+	out, err := exec.Command(binary, "backup", "verify", b.downloaded(".backup")).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+// leaderDies does not hurry the script, so it also shows that a page refreshes by itself.
+func (s *story) leaderDies(t *testing.T) {
+	b := s.b
+	leader, followers := s.roles(t)
+	shows := func(text string) { b.until(fmt.Sprintf("document.body.innerText.includes(%q)", text)) }
+	b.open(consoleOf(followers[0]))
+	s.processes[leader.ID].Kill()
+	shows(leader.ID + " does not answer")
+	b.click("nav", "Cluster")
+	b.comesToShow("The cluster cannot lose a node")
+
+	s.processes[followers[0].ID].Kill()
+	shows("The connection is lost.")
+	require.Regexp(t, `What you see is \d+ s old`, b.text())
+	b.shows("The cluster cannot lose a node")
+	s.start(followers[0])
+	b.until(`document.querySelector("#lost").hidden || !` + refreshNow) // without a new login
+}

@@ -1,0 +1,147 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/png"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+
+	"penstock/client"
+)
+
+var screenshots = flag.String("screenshots", "", "take the screenshots whose names match this regular expression")
+
+// published are the screenshots that the documents show, with their names in docs/images.
+var published = map[string]string{
+	"troubled-overview-light-1400":     "console-overview",
+	"troubled-dead-letters-light-1400": "console-dead-letters",
+	"troubled-event-dark-1400":         "console-event",
+}
+
+// TestScreenshots is "make screenshots". It also requires that no page is wider than its window.
+func TestScreenshots(t *testing.T) {
+	if *screenshots == "" {
+		t.Skip("run make screenshots")
+	}
+	c, b := startCluster(t), startBrowser(t)
+	home := consoleOf(c.nodes[1])
+	b.logIn(home, rootToken)
+	b.shoot(home, "empty", [][2]string{
+		{"overview", ""}, {"events", "events"}, {"channels", "channels"}, {"emitters", "emitters"}, {"dead-letters", "dead-letters"},
+		{"jobs", "jobs"}, {"cluster", "cluster"}, {"audit", "audit"},
+	})
+
+	s := openShop(t, c)
+	go s.trade(t.Context())
+	s.awaitHistory(t, 6)
+	b.shoot(home, "healthy", pages(s.send(t, "orders", "order.paid", "c-1041", 1), ""))
+
+	refund := s.breakAll(t)
+	job := s.slowReplay(t, "order.paid")
+	s.awaitHistory(t, 4)
+	b.shoot(home, "troubled", pages(refund, job.ID))
+	require.Empty(t, b.takeComplaints())
+}
+
+// trade sends events at a rate that rises and falls, until ctx ends. A failed request is only a dent in a curve.
+func (s *shop) trade(ctx context.Context) {
+	for i := 0.0; ctx.Err() == nil; i++ {
+		send := func(channel, kind string, n float64) {
+			_, _ = s.api.Send(ctx, channel, s.events(kind, fmt.Sprint("c-", 1000+int(i)%6), int(n*(1+0.3*math.Sin(i/5)))), batchType, client.SendOptions{})
+		}
+		send("orders", "order.created", 24)
+		send("orders", "order.paid", 16)
+		send("orders", "order.refunded", 3)
+		send("payments", "payment.settled", 12)
+		send("github", "push", 5)
+		time.Sleep(time.Second)
+	}
+}
+
+// awaitHistory waits until the charts have that many more points.
+func (s *shop) awaitHistory(t *testing.T, more int) {
+	from := time.Now()
+	for ; more > 0; more-- {
+		eventually(t, "a point in the history", func() error {
+			h, err := s.api.History(t.Context(), "", "", "15m")
+			if n := len(h.Points); n > 0 && h.Points[n-1].At.After(from) {
+				from = h.Points[n-1].At
+				return nil
+			}
+			time.Sleep(time.Second)
+			return fmt.Errorf("none yet: %w", err)
+		})
+	}
+}
+
+func (b *browser) shoot(home, state string, pages [][2]string) {
+	wanted := regexp.MustCompile(*screenshots)
+	for _, page := range pages {
+		opened := false
+		for _, look := range []struct {
+			theme string
+			width int64
+		}{{"light", 1400}, {"dark", 1400}, {"light", 390}, {"dark", 390}} {
+			name := fmt.Sprintf("%s-%s-%s-%d", state, page[0], look.theme, look.width)
+			if !wanted.MatchString(name) {
+				continue
+			}
+			if !opened {
+				b.open(home + page[1])
+				opened = true
+			}
+			b.theme(look.theme)
+			b.resize(look.width, 760)
+			size := eval[[]int64](b, "[document.documentElement.scrollWidth, document.documentElement.scrollHeight]")
+			if size[0] > look.width {
+				b.t.Errorf("%s is %d pixels wide", name, size[0])
+			}
+			b.resize(look.width, min(size[1], 2400))
+			picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
+			require.NoError(b.t, err)
+			save(b.t, "../../bin/screenshots/"+name+".png", picture)
+			if published[name] != "" {
+				save(b.t, "../../docs/images/"+published[name]+".png", withFewColours(b.t, picture))
+			}
+		}
+	}
+}
+
+func save(t *testing.T, path string, content []byte) {
+	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	require.NoError(t, os.WriteFile(path, content, 0o644))
+}
+
+// withFewColours keeps the 256 most frequent colours, which makes the file much smaller.
+func withFewColours(t *testing.T, picture []byte) []byte {
+	full, err := png.Decode(bytes.NewReader(picture))
+	require.NoError(t, err)
+	counts := map[color.Color]int{}
+	for y := range full.Bounds().Dy() {
+		for x := range full.Bounds().Dx() {
+			counts[full.At(x, y)]++
+		}
+	}
+	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
+	small := image.NewPaletted(full.Bounds(), colours[:min(len(colours), 256)])
+	draw.Draw(small, small.Rect, full, image.Point{}, draw.Src)
+	var out bytes.Buffer
+	require.NoError(t, (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&out, small))
+	return out.Bytes()
+}
