@@ -299,5 +299,8 @@ func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 		require.Equal(t, 409, s.visit(strings.Replace(discard, "count=1", "count=0", 1), reason).StatusCode)
 		require.Contains(t, s.visit(discard, reason).html, "Discarded 1 event")
 		require.Contains(t, s.visit("dead-letters?channel=dead", nil).html, "1 dead letter, 1 cause")
+
+		require.Contains(t, s.visit(startingWith(t, "discard?channel=parked&count=1&", posts), reason).html, "Discarded 1 event")
+		require.Contains(t, s.visit("dead-letters?channel=parked", nil).html, "No dead letter matches")
 	})
 }

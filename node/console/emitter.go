@@ -155,7 +155,7 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 	result, err := v.api.TestEmitter(v.ctx, channel, name, "")
 	n := notice{
 		Title: "The test has passed", Quoted: result.Response,
-		Text: fmt.Sprintf("%s It took %s, from %s.", words.Sentence(capital(result.Detail)), brief(time.Duration(result.Took).Seconds()), result.Node),
+		Text: fmt.Sprintf("%s It took %s, from %s.", words.Sentence(result.Detail), brief(time.Duration(result.Took).Seconds()), result.Node),
 	}
 	if !result.OK {
 		n.Title, n.Tone = "The test has failed", "dead"

@@ -143,7 +143,8 @@ func (v *visit) lastStep(d apitype.Delivery, when string) step {
 	if why, final := strings.CutPrefix(d.Next, "nothing: "); final && d.DeadLetterID == "" {
 		return step{When: when, Tone: tone(d.State), Title: capital(d.State), Text: words.Sentence(capital(why))}
 	}
-	s := step{Tone: "soft", Title: "Next", Text: words.Sentence(capital(d.Next)), Future: true}
+	next, _, _ := strings.Cut(d.Next, "; to replay it now") // the page has a button for that
+	s := step{Tone: "soft", Title: "Next: " + next, Future: true}
 	if wait := parseTime(d.NextAttempt).Sub(v.Status.At); wait > time.Second {
 		s.When = "in " + brief(wait.Seconds())
 	}
@@ -164,7 +165,7 @@ func (view *eventView) readEvent() {
 			view.Data, view.Cut = []token{{Text: "base64: " + shorten(textOf(raw), maxData)}}, len(raw) > maxData
 		case "datacontenttype":
 			view.DataType = textOf(raw)
-		case "id", "source", "type", "specversion":
+		case "id", "source", "type", "specversion", "partitionkey":
 		default:
 			view.Attributes = append(view.Attributes, [2]string{name, shorten(textOf(raw), 1000)})
 		}

@@ -35,6 +35,7 @@ const (
 	flowRow    = 48
 	nodeRow    = 36
 	widestFlow = 40
+	flowMargin = 12 // at the bottom
 )
 
 func (v *visit) flow() flow {
@@ -46,8 +47,8 @@ func (v *visit) flow() flow {
 		f.Out = append(f.Out, ribbon{Name: e.Channel + " / " + e.Name, Note: v.noteOn(e), Tone: tone(e.State), rate: e.Recent.Delivered})
 	}
 	f.BoxHeight = 44 + nodeRow*len(v.Status.Nodes)
-	f.Height = max(f.BoxHeight+32, flowRow*max(len(f.In), len(f.Out))+8)
-	f.BoxY = (f.Height - f.BoxHeight) / 2
+	f.Height = max(f.BoxHeight+32, flowRow*max(len(f.In), len(f.Out))+20)
+	f.BoxY = (f.Height - flowMargin - f.BoxHeight) / 2
 	for i, n := range v.Status.Nodes {
 		f.Nodes = append(f.Nodes, flowNode{n, f.BoxY + 36 + nodeRow*i})
 	}
@@ -63,12 +64,12 @@ func (f flow) scale(side []ribbon) float64 {
 	for _, r := range side {
 		sum, highest = sum+r.rate, max(highest, r.rate)
 	}
-	return min(widestFlow/highest, float64(f.BoxHeight-20-5*len(side))/sum)
+	return min(widestFlow/highest, float64(max(1, f.BoxHeight-20-7*len(side)))/sum)
 }
 
 // place spreads the outer ends over the height, and stacks the inner ends at the box.
 func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
-	const gap = 3
+	const gap = 5
 	stacked := 0
 	for i := range side {
 		if side[i].rate > 0 {
@@ -76,10 +77,10 @@ func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
 		}
 		stacked += side[i].Width + gap
 	}
-	y, middle := (f.Height-stacked)/2, (outerX+innerX)/2
+	y, middle := f.BoxY+(f.BoxHeight-stacked)/2, (outerX+innerX)/2
 	for i := range side {
 		r := &side[i]
-		r.Y = f.Height * (2*i + 1) / (2 * len(side))
+		r.Y = (f.Height - flowMargin) * (2*i + 1) / (2 * len(side))
 		r.Path = fmt.Sprintf("M%d %dC%d %[2]d %[3]d %d %d %[4]d", outerX, r.Y, middle, y+(r.Width+gap)/2, innerX)
 		y += r.Width + gap
 	}

@@ -18,7 +18,7 @@ var functions = template.FuncMap{
 	"number": words.Number[uint64], "count": words.Count[uint64], "rate": words.Rate, "bytes": words.Bytes,
 	"seconds": words.Seconds, "sentence": words.Sentence, "capital": capital, "shorten": shorten, "join": strings.Join,
 	"brief": brief, "tone": tone, "ledgerBar": ledgerBar, "jobBar": jobBar, "hourBars": hourBars,
-	"time": parseTime, "list": func(items ...any) []any { return items },
+	"phrases": phrases, "time": parseTime, "list": func(items ...any) []any { return items },
 	"unsigned": func(n int) uint64 { return uint64(n) },
 }
 
@@ -78,6 +78,11 @@ func command(args ...string) string {
 		line += " " + shellWord(args[i])
 	}
 	return line
+}
+
+// phrases divides a command before each flag, so that a page can break its lines there and not at any hyphen.
+func phrases(line string) []string {
+	return strings.Split(strings.ReplaceAll(line, " --", "\x00--"), "\x00")
 }
 
 var plainWord = regexp.MustCompile(`^[\w./:,+@-]+$`)

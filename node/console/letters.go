@@ -18,7 +18,7 @@ import (
 
 const (
 	maxGroups   = 50
-	lettersPage = 10
+	lettersPage = 7
 	// discardFor is how long one click goes on discarding.
 	discardFor = 20 * time.Second
 )
@@ -100,26 +100,31 @@ func (v *visit) deadLetters() error {
 		}
 	}
 	view.Rows = view.Rows[:min(len(view.Rows), maxGroups)]
-	return v.show("dead-letters", lettersTitle(groups, view.Filtered), view)
+	return v.show("dead-letters", view.title(), view)
 }
 
-func lettersTitle(groups apitype.Groups, filtered bool) string {
+// States counts the events by their state: "12 dead letters", "3 parked events".
+func (view lettersView) States() (parts []string) {
 	counts := map[string]uint64{}
-	for _, g := range groups.Groups {
+	for _, g := range view.Groups.Groups {
 		counts[g.State] += g.Events
 	}
-	var parts []string
-	for _, state := range []string{"dead", "poison", "parked", "retrying"} {
-		if n := counts[state]; n > 0 && state == "dead" {
-			parts = append(parts, words.Count(n, "dead letter"))
-		} else if n > 0 {
-			parts = append(parts, words.Count(n, state+" event"))
+	for _, state := range [][2]string{{"dead", "dead letter"}, {"poison", "poison event"}, {"parked", "parked event"}, {"retrying", "retrying event"}} {
+		if n := counts[state[0]]; n > 0 {
+			parts = append(parts, words.Count(n, state[1]))
 		}
 	}
+	return parts
+}
+
+func (view lettersView) title() string {
+	states, causes := view.States(), words.Count(len(view.Groups.Groups), "cause")
 	switch {
-	case len(parts) > 0:
-		return strings.Join(parts, " and ") + ", " + words.Count(len(groups.Groups), "cause")
-	case filtered:
+	case len(states) > 1:
+		return words.Number(view.Events) + " events not delivered, " + causes
+	case len(states) == 1:
+		return states[0] + ", " + causes
+	case view.Filtered:
 		return "No dead letter matches"
 	}
 	return "No dead letters"
@@ -127,8 +132,8 @@ func lettersTitle(groups apitype.Groups, filtered bool) string {
 
 func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
 	s, c := g.Selector(), &chosenGroup{groupRow: g, Count: g.Events}
-	s.Error, s.Since = v.Param("error"), v.Param("since")
-	if age, err := time.ParseDuration(s.Since); err == nil && age > 0 { // an age would move on
+	s.Error = v.Param("error")
+	if v.Param("since") != "" { // an age would move on
 		s.Since = g.First.UTC().Format(time.RFC3339Nano)
 	}
 	if g.Type == "" || g.Fingerprint == "" || strings.HasSuffix(g.Type, "*") {
@@ -147,6 +152,7 @@ func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
 	}
 	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
 	c.Retry, c.Try = v.emitterAction("retry", g.Channel, g.Emitter), v.tryAction("Try one", g.Example, g.State, v.With("group", g.ID))
+	c.Retry.Class = "primary"
 	c.Discard = action{
 		Label: "Discard…", Class: "dead", Confirm: "Discard " + words.Count(c.Count, "event"), Reason: true, URL: address("discard"), Denied: denied,
 		Help: "These events are then never delivered to " + g.Emitter + ". That cannot be undone.", Command: dlqCommand("discard", s, "--reason", "TEXT"),
@@ -200,7 +206,11 @@ func (v *visit) confirmed() (apitype.Selector, error) {
 		return s, errNoSuchAction
 	}
 	groups, err := v.api.Groups(v.ctx, s)
-	if now := groups.Events + groups.Unread; err == nil && now > count {
+	now := groups.Events
+	if s.Type != "" {
+		now += groups.Unread // these may be of that type
+	}
+	if err == nil && now > count {
 		err = refusal(http.StatusConflict, fmt.Sprintf("You have confirmed %s, but up to %s match now. Load the group again.",
 			words.Count(count, "event"), words.Number(now)))
 	}

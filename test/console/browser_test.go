@@ -212,18 +212,23 @@ func (b *browser) downloaded(suffix string) (path string) {
 	return path
 }
 
-// checkAccessibility runs axe-core on the open page, in both themes.
-func (b *browser) checkAccessibility(name string) {
+// violations returns the serious and critical findings of axe-core for the open page, in both themes.
+func (b *browser) violations() (all []string) {
 	b.t.Helper()
 	axe, err := os.ReadFile(installed(b.t, "axe-core/node_modules/axe-core/axe.min.js"))
 	require.NoError(b.t, err)
-	eval[bool](b, `document.querySelector("main").dataset.every = 0;`+string(axe)+";true")
+	eval[bool](b, string(axe)+";true")
 	for _, run := range [][2]string{{"dark", `runOnly: ["color-contrast"]`}, {"light", ""}} {
 		b.theme(run[0])
-		violations := eval[[]string](b, `axe.run({preload: false, resultTypes: ["violations"], `+run[1]+`}).then(r => r.violations
-			.filter(v => v.impact === "serious" || v.impact === "critical").map(v => v.id + ": " + v.nodes[0].html + " " + v.nodes[0].failureSummary))`)
-		if len(violations) > 0 {
-			b.t.Errorf("%s, %s:\n%s", name, run[0], strings.Join(violations, "\n"))
-		}
+		all = append(all, eval[[]string](b, `axe.run({preload: false, resultTypes: ["violations"], `+run[1]+`}).then(r => r.violations
+			.filter(v => v.impact === "serious" || v.impact === "critical").map(v => v.id + ": " + v.nodes[0].html + " " + v.nodes[0].failureSummary))`)...)
+	}
+	return all
+}
+
+func (b *browser) checkAccessibility(page string) {
+	b.t.Helper()
+	if all := b.violations(); len(all) > 0 {
+		b.t.Errorf("%s:\n%s", page, strings.Join(all, "\n"))
 	}
 }

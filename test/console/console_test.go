@@ -7,19 +7,15 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
-	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -82,8 +78,11 @@ func (s *story) tour(t *testing.T) {
 	b := s.b
 	b.open(s.home + "cluster")
 	b.comesToShow("Join n4")
+	eval[bool](b, `document.querySelector("h1").append(document.createElement("button")), true`)
+	require.Contains(t, fmt.Sprint(b.violations()), "button-name", "axe-core must notice a planted fault")
 	for _, page := range s.pages {
 		b.open(s.home + page[1])
+		eval[int](b, `document.querySelector("main").dataset.every = 0`) // a refresh would replace what axe-core is looking at
 		require.NotContains(t, b.text(), "has a bug", page[0])
 		for _, address := range eval[[]string](b, `[...document.querySelectorAll("main form[method=post]")].map(f => f.action)`) {
 			s.posts[address] = true
@@ -142,168 +141,6 @@ func (s *story) holding(t *testing.T) {
 	b.open(s.home)
 	require.Zero(t, eval[int](b, `Object.defineProperty(document, "hidden", {value: true}); window.calls = 0; window.fetch = () => calls++;`+refreshNow+"; calls"),
 		"a hidden tab asks for nothing")
-}
-
-func (s *story) controlJob(*testing.T) {
-	b := s.b
-	b.open(s.home + "jobs?state=done")
-	b.shows("No jobs")
-	b.fill("[name=state]", "running")
-	b.click("main", "Filter")
-	b.click("#list", "orders / billing")
-	for _, step := range [][2]string{{"Pause", "paused"}, {"Resume", "running"}, {"Cancel", "cancelled"}} {
-		b.click("#actions", step[0])
-		b.shows("The replay is "+step[1], "penstock job "+strings.ToLower(step[0])+" "+s.job)
-	}
-}
-
-func (s *story) deadLetters(t *testing.T) {
-	b := s.b
-	b.open(s.home)
-	b.click("#findings", "Inspect and replay")
-	b.shows("15 dead letters, 2 causes", "Replay 12", "penstock dlq replay --channel orders --emitter billing")
-	b.click("#group", "Try one")
-	b.shows("it has failed again")
-
-	billing, err := s.api.Emitter(t.Context(), "orders", "billing")
-	require.NoError(t, err)
-	owner := s.nodes[slices.IndexFunc(s.nodes, func(n launch.Node) bool { return n.ID == billing.Ledger.Owner })]
-	b.open(consoleOf(owner) + "dead-letters?type=order.refunded") // the session holds at every node
-	b.press("#group", "Export from")
-	records, err := os.ReadFile(b.downloaded(".ndjson"))
-	require.NoError(t, err)
-	require.Contains(t, string(records), "order.refunded")
-
-	s.billingRefuses.Store(false)
-	b.click("#group", "Try one")
-	b.shows("the destination has accepted it", "Replay 11")
-	s.billingRefuses.Store(true)
-	s.send(t, "orders", "order.refunded", "c-late", 1)
-	s.awaitEmitter(t, "orders", "billing", func(e apitype.Emitter) bool { return e.Ledger.Dead == 15 })
-	s.billingRefuses.Store(false)
-	b.comesToShow("12 dead letters")
-	b.click("#group", "Replay 11")
-	b.comesToShow("The replay is done: 11 delivered")
-
-	b.open(s.home + "dead-letters?emitter=billing")
-	b.shows("4 dead letters, 2 causes") // the late one is untouched
-	b.confirm("#group", "Discard…", "Discard 3 events")
-	b.shows("Discarded 3 events")
-	b.open(s.home + "dead-letters?emitter=billing")
-	b.click("#group", "ord-")
-	b.shows("An attempt got 422", "currency is required", "Became a dead letter", "c-late")
-	b.click("#deliveries", "Replay to billing")
-	b.shows("the destination has accepted it")
-}
-
-func (s *story) emitter(t *testing.T) {
-	b := s.b
-	b.open(s.home + "emitter?channel=github&name=ci")
-	b.click("#actions", "Test")
-	b.shows("The test has failed", "no healthy upstream", "penstock emitter test github/ci")
-	s.ciIsDown.Store(false)
-	b.click("#actions", "Test")
-	b.shows("The test has passed")
-	b.click("#actions", "Try now")
-	b.comesToShow("github / ci is working")
-	b.click("#actions", "Pause")
-	b.shows("github / ci is paused")
-	b.click("#actions", "Resume")
-	b.shows("Resumed github / ci")
-	b.confirm("#actions", "Drain…", "Drain this emitter")
-	b.shows("github / ci takes no new events")
-	b.open(s.home + "audit?action=channel.put&target=github")
-	b.shows("a reason from the browser", "ada")
-
-	s.shippingRefuses.Store(false)
-	b.open(s.home)
-	b.click("#findings", "Try now")
-	b.shows("payments / shipping tries again now")
-	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })
-}
-
-func (s *story) source(*testing.T) {
-	b := s.b
-	b.open(s.home + "channel?name=archive")
-	b.click("main", "bank")
-	b.shows("has stopped at a gap", "the records 100 to 180 are deleted")
-	b.click("#actions", "Test")
-	b.shows("The test has passed")
-	b.click("#actions", "Try now")
-	b.shows("penstock source retry archive/bank")
-	b.comesToShow("Skip the gap…")
-	b.confirm("#actions", "Skip the gap…", "Accept the loss")
-	b.comesToShow("archive / bank is running")
-	b.click("#actions", "Pause")
-	b.comesToShow("archive / bank is paused")
-	b.click("#actions", "Resume")
-	b.shows("Resumed archive / bank")
-}
-
-func (s *story) searchAndTail(t *testing.T) {
-	b := s.b
-	b.open(s.home + "events?channel=orders")
-	b.press("main", "Send a test event…")
-	b.fill("details [name=data]", `{"greeting": "from the browser"}`)
-	b.click("details form", "Send")
-	b.shows("Accepted 1 event", "penstock.test", `"greeting": "from the browser"`)
-
-	b.open(s.home + "events?channel=orders")
-	b.fill("[name=filter]", "data.customer ==")
-	b.click("#filters", "Search")
-	b.shows("The search has a mistake")
-	b.fill("[name=filter]", `has(data.customer) && data.customer == "c-tail"`)
-	b.click("#filters", "Search")
-	b.shows("No event matches")
-	b.click("main", "Follow live")
-	var sent apitype.SentEvent
-	for range 2 {
-		s.send(t, "orders", "order.created", "c-other", 1)
-		sent = s.send(t, "orders", "order.created", "c-tail", 1)
-		b.comesToShow(sent.ID)
-	}
-	require.Equal(t, 2, eval[int](b, `document.querySelector("#found").rows.length`))
-
-	b.fill("#search", sent.ID)
-	b.loads(func() { b.do(chromedp.Focus(chromedp.CSS("#search")), chromedp.KeyEvent(kb.Enter)) })
-	b.shows("order.created "+sent.ID, "KB-220")
-}
-
-func (s *story) editSpec(t *testing.T) {
-	b := s.b
-	edit := func(from, to string) {
-		file := eval[string](b, "file.value")
-		require.Contains(t, file, from)
-		b.fill("#file", strings.Replace(file, from, to, 1))
-		b.click("main", "Show the difference")
-	}
-	b.open(s.home + "channel?name=orders")
-	require.NotContains(t, eval[string](b, "file.value"), webhookKey)
-	edit("order: none", "order: sideways")
-	line := eval[int](b, `file.value.split("\n").findIndex(l => l.includes("sideways")) + 1`)
-	b.shows(fmt.Sprint("Line ", line))
-	b.checkAccessibility("mistakes")
-	edit("order: sideways", "order: none")
-	edit("/warehouse", "/elsewhere")
-	b.shows("differs from the stored URL")
-	edit("/elsewhere", "/warehouse")
-	edit("concurrency: 16", "concurrency: 7")
-	b.shows("1 change to orders", "emitters[warehouse].concurrency", "+ 7")
-	b.checkAccessibility("difference")
-	b.click("main", "Apply")
-	b.shows("orders is now at version 2")
-	s.lastKey.Store("")
-	s.send(t, "orders", "order.created", "c-1", 1)
-	s.awaitEmitter(t, "orders", "warehouse", func(e apitype.Emitter) bool { return e.Ledger.Pending == 0 })
-	require.Equal(t, webhookKey, s.lastKey.Load(), "the edit has kept the value that it could not see")
-
-	b.open(s.home + "channel")
-	edit("name: orders", "name: evil")
-	b.click("main", "Apply")
-	edit("concurrency: ", "concurrency: 2 # ")
-	s.put(t, "evil", `"order":"none","emitters":[{"name":"print","kind":"stdout"},{"name":"evil","kind":"webhook","webhook":{"url":"URL/evil"}}]`)
-	b.click("main", "Apply")
-	b.shows("evil has changed meanwhile")
 }
 
 func (s *story) hostileText(t *testing.T) {
@@ -390,39 +227,6 @@ func (s *story) proxyAndOIDC(t *testing.T) {
 	b.click("nav", "Log out")
 	b.open(proxy)
 	b.shows("Log in with a token")
-}
-
-func (s *story) members(t *testing.T) {
-	b := s.b
-	_, followers := s.roles(t)
-	b.open(s.home + "cluster")
-	b.shows("The cluster can lose 1 node")
-	b.press("#member-"+followers[0].ID, "Remove…")
-	b.shows("has 2 voters and needs 2 for a majority. It then cannot lose a node.")
-	b.click("#member-"+followers[0].ID, "Make it the leader")
-	b.shows("Leadership has moved to " + followers[0].ID)
-	b.until(fmt.Sprintf(`document.querySelector("#member-%s").innerText.includes("Leader") || !%s`, followers[0].ID, refreshNow))
-
-	b.click("#joiners", "Join n4")
-	b.shows("n4 has joined")
-	eventually(t, "n4 has caught up, and gets a vote", func() error {
-		b.open(s.home + "cluster")
-		b.comesToShow("Give it a vote")
-		if b.click("#member-n4", "Give it a vote"); !strings.Contains(b.text(), "n4 is a voter") {
-			return fmt.Errorf("the page says: %s", b.text())
-		}
-		return nil
-	})
-	b.confirm("#member-n4", "Remove…", "Remove n4")
-	b.shows("n4 is removed")
-
-	b.press("main", "Take a backup…")
-	b.fill("details[open] [name=reason]", "before the upgrade")
-	b.press("details[open] form", "Download the backup")
-	binary, err := launch.Binary()
-	require.NoError(t, err)
-	out, err := exec.Command(binary, "backup", "verify", b.downloaded(".backup")).CombinedOutput()
-	require.NoError(t, err, "%s", out)
 }
 
 // leaderDies does not hurry the script, so it also shows that a page refreshes by itself.

@@ -93,7 +93,6 @@ func (s *shop) awaitHistory(t *testing.T, more int) {
 func (b *browser) shoot(home, state string, pages [][2]string) {
 	wanted := regexp.MustCompile(*screenshots)
 	for _, page := range pages {
-		opened := false
 		for _, look := range []struct {
 			theme string
 			width int64
@@ -102,12 +101,9 @@ func (b *browser) shoot(home, state string, pages [][2]string) {
 			if !wanted.MatchString(name) {
 				continue
 			}
-			if !opened {
-				b.open(home + page[1])
-				opened = true
-			}
 			b.theme(look.theme)
 			b.resize(look.width, 760)
+			b.open(home + page[1])
 			size := eval[[]int64](b, "[document.documentElement.scrollWidth, document.documentElement.scrollHeight]")
 			if size[0] > look.width {
 				b.t.Errorf("%s is %d pixels wide", name, size[0])

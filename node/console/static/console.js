@@ -53,10 +53,11 @@ function apply(page) {
   }
   if (anchor?.isConnected) scrollBy(0, anchor.getBoundingClientRect().top - top);
   document.title = page.title;
-  if (free.length < parts.length) return false; // a tail asks for the same rows again
-  main.dataset.from = page.querySelector("main").dataset.from;
-  main.dataset.every = page.querySelector("main").dataset.every;
-  return true;
+  const next = page.querySelector("main").dataset;
+  const skipped = parts.filter((part) => !free.includes(part));
+  if (!skipped.some((part) => part.dataset.live === "tail")) main.dataset.from = next.from; // else it needs these rows again
+  if (skipped.length === 0) main.dataset.every = next.every;
+  return skipped.length === 0;
 }
 
 let freshAt = Date.now();
