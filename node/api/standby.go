@@ -21,7 +21,7 @@ type Standby struct {
 	access      *access.Authorizer
 	openMetrics bool
 	metrics     http.Handler
-	holder      atomic.Pointer[string]
+	waiting     atomic.Pointer[string] // for whom; nil until it has caught up
 }
 
 // NewStandby returns the handler. The parameters are as in Deps.
@@ -32,9 +32,14 @@ func NewStandby(nodeID string, auth *access.Authorizer, openMetrics bool, metric
 	}
 }
 
-// SetHolder names the holder in the answers to viewers.
-func (s *Standby) SetHolder(node, address string) {
-	s.holder.Store(new(fmt.Sprintf("%s at %s", node, address)))
+// SetHolder names the holder in the answers to viewers. own means that it has this node's name and address, so it is an
+// earlier process of this node.
+func (s *Standby) SetHolder(node, address string, own bool) {
+	text := fmt.Sprintf("this node is a standby; the holder is %s at %s", node, address)
+	if own {
+		text = "this node waits a few seconds to take over from its own earlier process"
+	}
+	s.waiting.Store(&text)
 }
 
 // ServeHTTP reads no body.
@@ -44,9 +49,9 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/healthz":
 		writeJSON(w, apitype.Health{NodeID: s.nodeID, Status: "ok"})
 	case path == "/readyz":
-		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "not ready", s.reason(r)).write(w)
+		s.refusal(r, apitype.KindNotReady, "not ready").write(w)
 	case path != "/metrics":
-		newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "standby", s.reason(r)).notCommitted().write(w)
+		s.refusal(r, apitype.KindNoLeader, "standby").notCommitted().write(w)
 	case s.openMetrics || mayView(s.access, r):
 		paidScrape(s.metrics.ServeHTTP)(w, r)
 	default:
@@ -55,12 +60,13 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Standby) reason(r *http.Request) string {
-	switch holder := s.holder.Load(); {
-	case holder == nil:
-		return "this node is reading the log from the bucket"
-	case mayView(s.access, r):
-		return "this node is a standby; the holder is " + *holder
+func (s *Standby) refusal(r *http.Request, kind, title string) *problem {
+	p := newProblem(http.StatusServiceUnavailable, kind, title, "this node is reading the log from the bucket")
+	if waiting := s.waiting.Load(); waiting != nil {
+		p.Standby, p.Detail = s.nodeID, "this node is a standby"
+		if mayView(s.access, r) {
+			p.Detail = *waiting
+		}
 	}
-	return "this node is a standby"
+	return p
 }
