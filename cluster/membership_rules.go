@@ -199,9 +199,9 @@ func spares(id string, before, after tally, force bool) error {
 	case force:
 		return nil
 	case after.voters == 1:
-		return fmt.Errorf("%w: one disk would hold the only copy; use force if you intend this", ErrRefused)
+		return fmt.Errorf("%w: one disk would hold the only copy; use force (--force) if you intend this", ErrRefused)
 	case after.spare() == 0 && before.spare() > 0:
-		return fmt.Errorf("%w: afterwards %d of %d voters would be live, so the cluster would no longer tolerate a failure; use force if you intend this",
+		return fmt.Errorf("%w: afterwards %d of %d voters would be live, so the cluster would no longer tolerate a failure; use force (--force) if you intend this",
 			ErrRefused, after.live, after.voters)
 	}
 	return nil

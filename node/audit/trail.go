@@ -152,7 +152,10 @@ func (t *Trail) commitOutcome(ctx context.Context, id [16]byte, result, detail s
 	for {
 		res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditOutcome{ID: id, Result: result, Detail: detail})
 		if err == nil {
-			log.Info("act ended", "detail", detail, "status", res.Status)
+			if res.Status != command.OK {
+				log = log.With("not_recorded", res.Status)
+			}
+			log.Info("act ended", "detail", detail)
 			return
 		}
 		select {
