@@ -19,7 +19,11 @@ import (
 type DeadLetterFilter struct {
 	apitype.Selector
 	Events bool
+	Limit  int // of DeadLetters; 0 means all
 }
+
+// maxPage is the size of the largest page of dead letters.
+const maxPage = 1000
 
 func selectorQuery(s apitype.Selector) url.Values {
 	return nonEmpty("channel", s.Channel, "emitter", s.Emitter, "state", s.State, "type", s.Type, "error", s.Error,
@@ -49,7 +53,7 @@ func (c *Client) DiscardSelected(ctx context.Context, r apitype.DiscardRequest) 
 	return out, err
 }
 
-// DeadLetters returns all matching dead letters, fetching them page by page.
+// DeadLetters returns the matching dead letters, fetching them page by page.
 func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]apitype.DeadLetter, error) {
 	q := f.query()
 	if f.Events {
@@ -57,12 +61,15 @@ func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]apitype
 	}
 	all := []apitype.DeadLetter{}
 	for {
+		if f.Limit > 0 {
+			q.Set("limit", strconv.Itoa(min(f.Limit-len(all), maxPage)))
+		}
 		var page apitype.DeadLetterPage
 		if err := c.read(ctx, path("dlq"), q, &page); err != nil {
 			return nil, err
 		}
 		all = append(all, page.DeadLetters...)
-		if page.Next == "" {
+		if page.Next == "" || f.Limit > 0 && len(all) >= f.Limit {
 			return all, nil
 		}
 		q.Set("after", page.Next)

@@ -14,6 +14,7 @@ import (
 
 	"penstock/client"
 	"penstock/cluster/datadir"
+	"penstock/internal/words"
 	"penstock/node"
 	"penstock/node/storage/backup/archive"
 	"penstock/wal"
@@ -81,6 +82,8 @@ func (a *app) hint(err error) string {
 		return tlsHint(err)
 	case p.Kind() == "no-such-channel":
 		return " (see `penstock channel list`)"
+	case p.Title == "no such route":
+		return " (the node may be older than this command)"
 	case p.Kind() == "unauthorized":
 		return a.tokenHint()
 	}
@@ -141,7 +144,7 @@ It then delivers every event to the emitters of its channel, with retries and a 
 		}
 		return nil
 	}
-	root.AddCommand(a.clusterStatus(), secretCommand(a))
+	root.AddCommand(a.statusCommand(), a.topCommand(), secretCommand(a))
 	group(root)
 	showVersion := root.Flags().Bool("version", false, "print the version")
 	root.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -220,8 +223,8 @@ func nearest(cmd *cobra.Command, word string) string {
 // args turns a wrong number of arguments into a usage error.
 func args(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, list []string) error {
-		if err := check(cmd, list); err != nil {
-			return usageError{fmt.Errorf("%s: %w (usage: %s)", cmd.CommandPath(), err, cmd.UseLine())}
+		if check(cmd, list) != nil {
+			return usageError{fmt.Errorf("got %s; usage: %s", words.Count(len(list), "argument"), cmd.UseLine())}
 		}
 		return nil
 	}
@@ -234,7 +237,19 @@ func (a *app) mayBeStale(c *cobra.Command) *cobra.Command {
 }
 
 // connect makes the client of --addr.
-func (a *app) connect() (*client.Client, error) {
+func (a *app) connect() (*client.Client, error) { return a.connectTo(a.addr) }
+
+// connected calls do with the client of --addr.
+func (a *app) connected(do func(*client.Client) error) error {
+	c, err := a.connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return do(c)
+}
+
+func (a *app) connectTo(addresses string) (*client.Client, error) {
 	token, err := a.token()
 	if err != nil {
 		return nil, err
@@ -244,7 +259,7 @@ func (a *app) connect() (*client.Client, error) {
 		return nil, err
 	}
 	c, err := client.New(client.Config{
-		Addresses: client.SplitAddresses(a.addr), Timeout: a.timeout, Token: token, Stale: a.stale, TLS: tlsConfig,
+		Addresses: client.SplitAddresses(addresses), Timeout: a.timeout, Token: token, Stale: a.stale, TLS: tlsConfig,
 	})
 	if err != nil {
 		return nil, usageError{fmt.Errorf("--addr: %w", err)}

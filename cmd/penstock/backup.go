@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/internal/words"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 )
@@ -80,7 +81,9 @@ func downloadBackup(ctx context.Context, a *app, reason string, w io.Writer) (s 
 		return s, err
 	}
 	defer stream.Close()
-	if s, err = backup.Copy(w, stream); errors.Is(err, archive.ErrDamaged) {
+	bar := a.progress()
+	defer bar.end()
+	if s, err = backup.Copy(w, bar.reading("downloaded", stream)); errors.Is(err, archive.ErrDamaged) {
 		err = fmt.Errorf(`download: %w (look for "backup failed" in the node's log)`, err)
 	}
 	return s, err
@@ -97,7 +100,9 @@ The command needs no cluster and writes nothing. Exit code 3 means that the back
 				return err
 			}
 			defer in.Close()
-			s, err := backup.Verify(in)
+			bar := a.progress()
+			s, err := backup.Verify(bar.reading("verified", in))
+			bar.end()
 			if err != nil {
 				return err
 			}
@@ -121,7 +126,7 @@ func printBackup(w io.Writer, s backup.Summary) {
 	row(w, "created:", s.Created.Format(time.RFC3339))
 	row(w, "index:", s.Index)
 	row(w, "state hash:", s.StateHash)
-	row(w, "size:", fmt.Sprintf("%d bytes, %d log entries", s.Bytes, s.Index-s.Base))
+	row(w, "size:", fmt.Sprintf("%s, %d log entries", words.Bytes(uint64(s.Bytes)), s.Index-s.Base))
 	if c := s.Contents; c != nil {
 		row(w, "contents:", fmt.Sprintf("channels %d, emitters %d, pending deliveries %d, open dead letters %d",
 			c.Channels, c.Emitters, c.Pending, c.DeadLetters))

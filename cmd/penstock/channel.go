@@ -19,6 +19,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/filter"
 	"penstock/internal/spec"
+	"penstock/internal/words"
 )
 
 func (a *app) channelCommand() *cobra.Command {
@@ -251,7 +252,7 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 				row(w, "CHANNEL", "INDEX", "VERSION", "ACCEPTED")
 				row(w, ch.Name, ch.Index, ch.Version, ch.Accepted)
 				fmt.Fprintln(w)
-				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, mib(ch.Dedup.Bytes)))
+				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, words.Bytes(ch.Dedup.Bytes)))
 				row(w, "dedup window:", windowText(ch.Dedup))
 				for _, name := range slices.Sorted(maps.Keys(ch.RepeatWindows)) {
 					row(w, "repeat window:", fmt.Sprintf("%s must remember ids for at least %s", name, ch.RepeatWindows[name]))
@@ -262,8 +263,9 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 					fmt.Fprintln(w)
 				}
 				outageTable(w, ch.Outage)
-				indented, _ := json.MarshalIndent(ch.Spec, "", "  ")
-				fmt.Fprintln(w, string(indented))
+				if err := writeChannelFile(w, ch.Spec); err != nil {
+					a.talk("penstock: %v", err)
+				}
 			})
 		},
 	}

@@ -1,13 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
-	"time"
 
 	"penstock/client/apitype"
+	"penstock/internal/words"
 )
 
 // outageTable shows how long a destination may be down from now on, at the recent rate of events.
@@ -15,24 +16,22 @@ func outageTable(w io.Writer, o *apitype.Outage) {
 	if o == nil || len(o.Backlogs) == 0 {
 		return
 	}
-	row(w, "SPACE", "USED", "LIMIT", "COVERS AN OUTAGE OF", "THEN")
+	row(w, "SPACE", "USED", "LIMIT", "COVERS AN OUTAGE OF", "AT THE LIMIT")
 	for _, name := range slices.Sorted(maps.Keys(o.Backlogs)) {
 		u := o.Backlogs[name]
-		row(w, "backlog of "+name, mib(u.Bytes), mib(u.LimitBytes), coveredText(u.CoversSeconds), o.OnUnresolved)
+		row(w, "backlog of "+name, words.Bytes(u.Bytes), words.Bytes(u.LimitBytes), coveredText(u.CoversSeconds), cmp.Or(atLimit[o.OnUnresolved], o.OnUnresolved))
 	}
-	row(w, "log, all channels", mib(o.Log.Bytes), mib(o.Log.LimitBytes), coveredText(o.Log.CoversSeconds), "dead_letter.overflow")
+	row(w, "log, all channels", words.Bytes(o.Log.Bytes), words.Bytes(o.Log.LimitBytes), coveredText(o.Log.CoversSeconds),
+		"new events get 429, unless the nodes drop old dead letters")
 	fmt.Fprintln(w)
 }
 
+// atLimit explains the values of retention.on_unresolved.
+var atLimit = map[string]string{"refuse": "new events get 429", "dead_letter": "the oldest events become dead letters"}
+
 func coveredText(seconds *float64) string {
-	const day = 24 * 60 * 60
-	switch {
-	case seconds == nil:
+	if seconds == nil {
 		return "(no recent events)"
-	case *seconds > 365*day:
-		return "over a year"
-	case *seconds > 2*day:
-		return fmt.Sprintf("%.1f days", *seconds/day)
 	}
-	return (time.Duration(*seconds) * time.Second).String()
+	return words.Seconds(*seconds)
 }

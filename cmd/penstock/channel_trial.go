@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,9 @@ func (a *app) channelTest() *cobra.Command {
 With --events, no cluster is needed. The file holds JSON values, one after the other: CloudEvents, arrays of
 CloudEvents, or plain data. With --header, it is instead the body of one request, such as an inbound webhook.
 
-Without --events, the command reads the channel's recent events, which needs the role consumer.`,
+Without --events, the command reads the channel's recent events, which needs the role consumer.
+
+The exit code is 1 if an event is refused, or is poison for any emitter.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if file == "" {
@@ -48,7 +51,8 @@ Without --events, the command reads the channel's recent events, which needs the
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"channel": ch.Name, "events": results}, func(w io.Writer) { printTrial(w, results) })
+			err = a.print(map[string]any{"channel": ch.Name, "events": results}, func(w io.Writer) { printTrial(w, results) })
+			return cmp.Or(err, trialVerdict(results))
 		},
 	}
 	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channel")
@@ -141,6 +145,19 @@ func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.Cha
 		return "poison", "", err
 	}
 	return "poison", v.Field + ": " + v.Reason, nil
+}
+
+func trialVerdict(results []trialJSON) error {
+	bad := 0
+	for _, t := range results {
+		if t.Ingest != "accepted" || slices.ContainsFunc(t.Emitters, func(v verdictJSON) bool { return v.Verdict == "poison" }) {
+			bad++
+		}
+	}
+	if bad > 0 {
+		return fmt.Errorf("%d of %d events would be poison or refused", bad, len(results))
+	}
+	return nil
 }
 
 func printTrial(w io.Writer, results []trialJSON) {

@@ -19,7 +19,7 @@ func (a *app) clusterCommand() *cobra.Command {
 
 func (a *app) clusterStatus() *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Show one node's view of the cluster", Args: args(cobra.NoArgs),
+		Use: "status", Short: "Show one node's view of Raft: leader, log and members", Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connect()
 			if err != nil {

@@ -207,7 +207,7 @@ func (a *app) takeIn(ctx context.Context, c *client.Client, id string) error {
 		}
 		if !said {
 			said = true
-			a.talk("waiting: %s", strings.TrimPrefix(p.Detail, "refused: "))
+			a.talk("waiting for the cluster to discover %s", id)
 		}
 		if !introduced(ctx, c, id) {
 			return err

@@ -8,6 +8,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/spec"
+	"penstock/internal/words"
 )
 
 func (a *app) clusterDedupBound() *cobra.Command {
@@ -43,9 +44,9 @@ Required role: operator or admin.`,
 
 func dedupText(d apitype.Dedup) string {
 	if d.Bound == 0 {
-		return mib(d.Bytes) + " for ids, no bound yet"
+		return words.Bytes(d.Bytes) + " for ids, no bound yet"
 	}
-	return fmt.Sprintf("%s of %s for ids", mib(d.Bytes), mib(d.Bound))
+	return fmt.Sprintf("%s of %s for ids", words.Bytes(d.Bytes), words.Bytes(d.Bound))
 }
 
 func windowText(d apitype.ChannelDedup) string {
@@ -54,5 +55,3 @@ func windowText(d apitype.ChannelDedup) string {
 	}
 	return d.Window.String()
 }
-
-func mib(bytes uint64) string { return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20)) }

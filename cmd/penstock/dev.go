@@ -21,6 +21,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster/gossip"
 	"penstock/internal/spec"
+	"penstock/internal/tool/demo"
 	"penstock/node"
 	"penstock/node/config"
 )
@@ -31,10 +32,14 @@ const devReadyWithin = 4500 * time.Millisecond
 // devStep is the distance between the ports of two nodes.
 const devStep = 10
 
+// demoPort is the distance of the demo's receiver from the first port.
+const demoPort = 4
+
 type devOptions struct {
 	nodes    int
 	data     string
 	portBase int
+	demo     bool
 }
 
 func (a *app) devCommand() *cobra.Command {
@@ -45,7 +50,10 @@ func (a *app) devCommand() *cobra.Command {
 		Short: "Run a whole cluster in one process, for development",
 		Long: `Run a real Raft cluster on loopback, with a sample channel named demo that writes files to DIR/out.
 Each node uses four ports, starting at 7070, 7080, 7090 and so on. A READY line appears when you can send events.
-Without --data, the cluster uses a temporary directory and deletes it on exit.`,
+Without --data, the cluster uses a temporary directory and deletes it on exit.
+
+With --demo, a sample shop sends a few events a second to the channels orders and shipments. One of its destinations
+refuses refunds, so that you can try to find and mend a failure. The shop's receiver uses the port after the first node's.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.nodes < 1 || o.nodes > 9 {
@@ -66,6 +74,7 @@ Without --data, the cluster uses a temporary directory and deletes it on exit.`,
 	f.IntVar(&o.nodes, "nodes", 3, "number of nodes")
 	f.StringVar(&o.data, "data", "", "directory for the nodes' data and the delivered files")
 	f.IntVar(&o.portBase, "port-base", 7070, "HTTP port of the first node")
+	f.BoolVar(&o.demo, "demo", false, "add sample channels, traffic, and one failing destination")
 	f.StringVar(&logLevel, "log-level", "warn", "debug | info | warn | error")
 	return c
 }
@@ -170,7 +179,7 @@ func demoChannel(data string) (spec.Channel, error) {
 }
 
 // welcome waits for all nodes and creates the sample channel. It prints READY when the channel's emitters
-// have owners, or at readyBy.
+// have owners, or at readyBy. Then it runs the demo, if there is one.
 func (a *app) welcome(ctx context.Context, o devOptions, configs []config.Config, ready <-chan node.Info, readyBy time.Time) error {
 	for range configs {
 		select {
@@ -199,12 +208,39 @@ func (a *app) welcome(ctx context.Context, o devOptions, configs []config.Config
 	if err := awaitOwners(ctx, c, ch.Name, readyBy); err != nil {
 		a.talk("%v; events are accepted now and will be delivered once it has one", err)
 	}
-	out := filepath.Join(o.data, "out")
+	out, console := filepath.Join(o.data, "out"), "http://"+addresses[0]+"/console"
 	if a.output == "json" {
-		return json.NewEncoder(a.stdout).Encode(map[string]any{"ready": true, "addresses": addresses, "channel": ch.Name, "data": o.data, "out": out})
+		err = json.NewEncoder(a.stdout).Encode(map[string]any{
+			"ready": true, "addresses": addresses, "channel": ch.Name, "data": o.data, "out": out, "console": console,
+		})
+	} else {
+		fmt.Fprintf(a.stdout, "READY %s channel=%s out=%s\n", strings.Join(addresses, ","), ch.Name, out)
+		a.talk("console: %s", console)
+		a.talk("try: echo '{\"hello\":\"world\"}' | penstock send demo --addr %s; penstock ledger --addr %s; press Ctrl-C to stop", addresses[0], addresses[0])
 	}
-	fmt.Fprintf(a.stdout, "READY %s channel=%s out=%s\n", strings.Join(addresses, ","), ch.Name, out)
-	a.talk("try: echo '{\"hello\":\"world\"}' | penstock send demo --addr %s; penstock ledger --addr %s; press Ctrl-C to stop", addresses[0], addresses[0])
+	if err != nil || !o.demo {
+		return err
+	}
+	return a.runDemo(ctx, c, o.portBase, addresses[0])
+}
+
+// runDemo returns when ctx ends.
+func (a *app) runDemo(ctx context.Context, c *client.Client, portBase int, address string) error {
+	shop, err := demo.Listen(net.JoinHostPort("127.0.0.1", strconv.Itoa(portBase+demoPort)))
+	if err != nil {
+		return fmt.Errorf("%w; choose other ports with --port-base PORT", err)
+	}
+	defer shop.Close()
+	for name, declared := range shop.Channels() {
+		if err := patiently(ctx, func() error { _, err := c.PutChannel(ctx, name, declared, client.PutOptions{}); return err }); err != nil {
+			return fmt.Errorf("sample channel %s: %w", name, err)
+		}
+	}
+	a.talk("%s", shop.Guide())
+	if address != a.defaultAddr() {
+		a.talk("  before these, run:     export PENSTOCK_ADDR=%s", address)
+	}
+	shop.Run(ctx, c, func(err error) { a.talk("demo: %v", err) })
 	return nil
 }
 

@@ -1,85 +1,190 @@
 package main
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
-	"io"
+	"regexp"
 	"slices"
-	"strconv"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/loop"
+	"penstock/internal/words"
+)
+
+const (
+	stateParked   = "parked"
+	stateRetrying = "retrying"
+	statePoison   = "poison"
+
+	// shownGroups is the number of groups that the default output has.
+	shownGroups = 20
+	scanPoll    = 200 * time.Millisecond
 )
 
 func (a *app) dlqCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "dlq", Short: "Inspect, replay and discard dead letters"})
-	c.AddCommand(a.dlqList(), a.dlqShow(), dlqReplayCommand(a), a.dlqDiscard(), a.dlqExport())
-	return c
-}
-
-func (a *app) dlqList() *cobra.Command {
-	f := client.DeadLetterFilter{Events: true}
-	c := &cobra.Command{
-		Use: "list", Short: "List dead letters and poison events", Args: args(cobra.NoArgs),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !slices.Contains([]string{"", "dead", "poison", "parked", "retrying"}, f.State) {
-				return usageError{fmt.Errorf("--state %q: want dead, poison, parked or retrying", f.State)}
-			}
-			c, err := a.connect()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			letters, err := c.DeadLetters(cmd.Context(), f)
-			if err == nil && len(letters) == 0 && f.Channel != "" {
-				_, err = c.Channel(cmd.Context(), f.Channel) // report a mistyped name instead of an empty list
-			}
-			if err != nil {
-				return err
-			}
-			return a.print(map[string]any{"dead_letters": each(letters, letterJSONOf)}, fitted(a.output, func(w io.Writer) {
-				row(w, "ID", "CHANNEL", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "AT", "OWNER", "EVENT", "REASON")
-				for _, d := range letters {
-					if d.Events > 1 {
-						d.State += fmt.Sprintf(" (%d events)", d.Events)
-					}
-					row(w, d.ID, d.Channel, d.Emitter, d.Position, d.State, d.Class, statusText(d.Status), d.Attempts, d.DeadLetteredAt, d.Owner, d.EventID, d.Reason)
-				}
-			}, "OWNER", "CLASS", "POSITION", "ATTEMPTS"))
-		},
+	var s apitype.Selector
+	c := group(&cobra.Command{
+		Use: "dlq", Short: "Show dead letters by cause; list, replay, discard and export them",
+		Long: `Show the dead letters, the poison and the parked events by cause, with the destination's answer and the next command.
+The same flags select events for list, export, replay and discard.`,
+	})
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		return a.connected(func(c *client.Client) error { return a.showGroups(cmd.Context(), c, s) })
 	}
-	c.Flags().StringVar(&f.Channel, "channel", "", "filter by channel")
-	c.Flags().StringVar(&f.Emitter, "emitter", "", "filter by emitter")
-	c.Flags().StringVar(&f.State, "state", "", "dead | poison; parked | retrying for pending events that block their key")
+	addSelector(c, &s)
+	c.AddCommand(a.dlqList(), a.dlqShow(), dlqReplayCommand(a), a.dlqDiscard(), a.dlqExport())
 	return a.mayBeStale(c)
 }
 
-func (a *app) dlqShow() *cobra.Command {
-	return a.mayBeStale(&cobra.Command{
-		Use: "show ID", Short: "Show one dead letter", Args: args(cobra.ExactArgs(1)),
-		RunE: func(cmd *cobra.Command, list []string) error {
-			c, err := a.connect()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			d, err := c.DeadLetter(cmd.Context(), list[0])
-			if err != nil {
-				return err
-			}
-			return a.print(d, func(w io.Writer) {
-				b, _ := json.MarshalIndent(d, "", "  ")
-				fmt.Fprintln(w, string(b))
-			})
-		},
+// addSelector adds the flags that choose dead letters. The node checks their values, apart from the state.
+func addSelector(c *cobra.Command, s *apitype.Selector) {
+	f := c.Flags()
+	f.StringVar(&s.Channel, "channel", "", "only this channel")
+	f.StringVar(&s.Emitter, "emitter", "", "only this emitter")
+	f.StringVar(&s.State, "state", "", "dead | poison; parked | retrying for pending events that block their key")
+	f.StringVar(&s.Type, "type", "", "only events of this type, or with a prefix such as order.*")
+	f.StringVar(&s.Error, "error", "", "only failures with this status (404), range (4xx) or class (transient)")
+	f.StringVar(&s.Fingerprint, "fingerprint", "", `only this cause, as "penstock dlq" prints it`)
+	f.StringVar(&s.Since, "since", "", "only failures since this long ago (2h), or since this time (RFC 3339)")
+	f.StringVar(&s.Until, "until", "", "only failures until this long ago, or until this time")
+	c.PreRunE = func(*cobra.Command, []string) error {
+		if !slices.Contains([]string{"", "dead", statePoison, stateParked, stateRetrying}, s.State) {
+			return usageError{fmt.Errorf("--state %q: want dead, poison, parked or retrying", s.State)}
+		}
+		return nil
+	}
+}
+
+func isStuck(state string) bool { return state == stateParked || state == stateRetrying }
+
+// selectedEmitters returns the selector's emitter, or else those of its channel that may have selected events.
+func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector) ([]string, error) {
+	if s.Emitter != "" {
+		return []string{s.Emitter}, nil
+	}
+	return emittersWhere(ctx, c, s.Channel, func(e apitype.LedgerRow) bool {
+		// Parked events count without a state too, so that the node can warn of them.
+		counts := map[string]uint64{"": e.Dead + e.Poison + e.Parked, "dead": e.Dead, statePoison: e.Poison, stateParked: e.Parked, stateRetrying: e.Pending}
+		return counts[s.State] > 0
 	})
 }
 
-// statusText is an HTTP status; an attempt that got no answer has none.
-func statusText(status int) string {
-	if status == 0 {
-		return "-"
+// scanning repeats a read while the node is still reading the types of the dead letters, for at most patience.
+func scanning[T any](ctx context.Context, read func() (T, error)) (T, error) {
+	for deadline := time.Now().Add(patience); ; {
+		out, err := read()
+		if p, ok := client.AsProblem(err); !ok || p.Kind() != apitype.KindOverloaded || time.Now().After(deadline) || !loop.Sleep(ctx, scanPoll) {
+			return out, err
+		}
 	}
-	return strconv.Itoa(status)
+}
+
+// checkNames reports a mistyped channel or emitter, which would otherwise look like an empty list.
+func checkNames(ctx context.Context, c *client.Client, s apitype.Selector) error {
+	if s.Channel == "" {
+		return nil
+	}
+	names, err := emitterNames(ctx, c, s.Channel)
+	if err == nil && s.Emitter != "" && !slices.Contains(names, s.Emitter) {
+		return fmt.Errorf("channel %s has no emitter %q (see `penstock emitter list`)", s.Channel, s.Emitter)
+	}
+	return err
+}
+
+func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Selector) error {
+	all, err := a.completeGroups(ctx, c, s)
+	if err == nil && len(all.Groups) == 0 {
+		err = checkNames(ctx, c, s)
+	}
+	if err != nil {
+		return err
+	}
+	if !all.Complete {
+		defer a.warn([]string{"the node is still reading, so some types or answers are missing, and --type may miss events; ask again"})
+	}
+	return a.present(all, func(p *page) { p.groups(all, s) })
+}
+
+// completeGroups asks until the node has read all types and answers, for at most patience.
+func (a *app) completeGroups(ctx context.Context, c *client.Client, s apitype.Selector) (apitype.Groups, error) {
+	bar := a.progress()
+	defer bar.end()
+	for deadline := time.Now().Add(patience); ; {
+		all, err := scanning(ctx, func() (apitype.Groups, error) { return c.Groups(ctx, s) })
+		if err != nil || all.Complete || time.Now().After(deadline) || !loop.Sleep(ctx, scanPoll) {
+			return all, err
+		}
+		bar.show(all.Events-min(all.Unread, all.Events), all.Events, "reading types and answers")
+	}
+}
+
+func (p *page) groups(all apitype.Groups, s apitype.Selector) {
+	switch {
+	case len(all.Groups) == 0 && s == apitype.Selector{}:
+		p.line(green, "There are no dead letters, and no poison or parked events")
+		return
+	case len(all.Groups) == 0:
+		p.line(bold, "No event matches")
+		return
+	}
+	p.line(bold, words.Count(all.Events, "event")+" not delivered, in "+words.Count(len(all.Groups), "group"))
+	shown := all.Groups
+	if p.format != "wide" {
+		shown = shown[:min(len(shown), shownGroups)]
+	}
+	for _, g := range shown {
+		p.endLine()
+		p.group(g, s)
+	}
+	p.endLine()
+	if len(shown) < len(all.Groups) {
+		p.say("", fmt.Sprintf("These are the %d largest groups. --output wide shows all.", len(shown)))
+	}
+	p.say("", "Mend the cause before you send events again. To give them up, use penstock dlq discard with --reason.")
+}
+
+func (p *page) group(g apitype.Group, s apitype.Selector) {
+	title := g.Channel + "/" + g.Emitter + ", " + words.Count(g.Events, "event")
+	if g.Type != "" {
+		title += fmt.Sprintf(" of %.80s", g.Type)
+	}
+	p.put(tints[g.State], g.State+": ")
+	p.line(bold, title)
+	p.say("  ", g.Reason+" "+quoted(g.Response))
+	p.say("  ", fmt.Sprintf("The first failed %s ago, and the last %s ago.", words.Duration(time.Since(g.First)), words.Duration(time.Since(g.Last))))
+	p.line(cyan, "    "+nextCommand(g, s))
+}
+
+// shellWord matches what a shell takes as it is. A producer chooses the type, and people paste the commands.
+var shellWord = regexp.MustCompile(`^[\w./:@+-]{1,200}$`)
+
+// nextCommand sends the group again. It leaves out a value that a shell would interpret, and then selects more.
+func nextCommand(g apitype.Group, s apitype.Selector) string {
+	if isStuck(g.State) {
+		return "penstock emitter retry " + g.Channel + "/" + g.Emitter
+	}
+	var flags strings.Builder
+	add := func(name, value string) {
+		if shellWord.MatchString(value) {
+			flags.WriteString(" --" + name + " " + value)
+		}
+	}
+	add("channel", g.Channel)
+	add("emitter", g.Emitter)
+	add("type", g.Type)
+	add("fingerprint", g.Fingerprint)
+	add("since", s.Since)
+	add("until", s.Until)
+	switch {
+	case g.Fingerprint == "": // the rarest causes have nothing in common
+		return "penstock dlq list" + flags.String() + " --state " + g.State
+	case g.State == statePoison:
+		flags.WriteString(" --state poison --force")
+	}
+	return "penstock dlq replay" + flags.String() + " --wait"
 }

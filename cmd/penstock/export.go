@@ -1,18 +1,23 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
 
 	"penstock/client"
+	"penstock/internal/vfs"
 )
 
 func (a *app) dlqExport() *cobra.Command {
@@ -24,15 +29,16 @@ func (a *app) dlqExport() *cobra.Command {
 A node stores only the dead letters of its own emitters, so list all nodes in --addr. If records are missing,
 the command names their node and fails.`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if isStuck(f.State) {
+				return fmt.Errorf("%s events are still pending, so they have no records to export; `penstock tail` prints events", f.State)
+			}
 			if file == "" {
 				return a.export(cmd.Context(), f, a.payloadOut())
 			}
 			return intoNewFile(file, func(w io.Writer) error { return a.export(cmd.Context(), f, w) })
 		},
 	}
-	c.Flags().StringVar(&f.Channel, "channel", "", "filter by channel")
-	c.Flags().StringVar(&f.Emitter, "emitter", "", "filter by emitter")
-	c.Flags().StringVar(&f.State, "state", "", "dead | poison")
+	addSelector(c, &f.Selector)
 	c.Flags().StringVar(&file, "file", "", "write to this new file (mode 0600), which is named FILE.part until it is complete")
 	return c
 }
@@ -45,7 +51,7 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 		return err
 	}
 	defer c.Close()
-	before, err := c.DeadLetters(ctx, f)
+	before, _, err := firstLetters(ctx, c, f)
 	if err != nil {
 		return err
 	}
@@ -55,7 +61,7 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 		failed = errors.Join(failed, a.exportOf(ctx, address, f, out))
 		out.line = out.line[:0] // drop the partial line of an interrupted response
 	}
-	after, err := c.DeadLetters(ctx, f)
+	after, _, err := firstLetters(ctx, c, f)
 	if err != nil {
 		return errors.Join(failed, err)
 	}
@@ -75,9 +81,7 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 }
 
 func (a *app) exportOf(ctx context.Context, address string, f client.DeadLetterFilter, w io.Writer) error {
-	one := *a
-	one.addr = address
-	c, err := one.connect()
+	c, err := a.connectTo(address)
 	if err != nil {
 		return err
 	}
@@ -116,4 +120,33 @@ func (o *once) Write(p []byte) (int, error) {
 		}
 		o.line = o.line[:0]
 	}
+}
+
+// intoNewFile writes FILE.part and renames it when it is complete. A failure removes the partial file.
+func intoNewFile(file string, fill func(io.Writer) error) (err error) {
+	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
+		return errors.Join(fmt.Errorf("%s already exists", file), err)
+	}
+	part := file + ".part"
+	if err := os.Remove(part); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a run that was killed
+		return err
+	}
+	to, err := os.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriter(to)
+	if err = fill(w); err == nil {
+		err = w.Flush()
+	}
+	if err == nil {
+		err = to.Sync()
+	}
+	if err = errors.Join(err, to.Close()); err != nil {
+		return errors.Join(err, os.Remove(part))
+	}
+	if err := os.Rename(part, file); err != nil {
+		return err
+	}
+	return vfs.OS.SyncDir(filepath.Dir(file))
 }

@@ -24,12 +24,7 @@ func fitted(format string, table func(io.Writer), spare ...string) func(io.Write
 		return table
 	}
 	return func(w io.Writer) {
-		var text strings.Builder
-		table(&text)
-		var g grid
-		for line := range strings.Lines(text.String()) {
-			g = append(g, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
-		}
+		g := gridOf(table)
 		g.fit(spare)
 		for _, cells := range g {
 			fmt.Fprintln(w, strings.Join(cells, "\t"))
@@ -39,6 +34,15 @@ func fitted(format string, table func(io.Writer), spare ...string) func(io.Write
 
 // grid holds the cells of a table by row. The first row is the heading, and all rows have the same length.
 type grid [][]string
+
+func gridOf(table func(io.Writer)) (g grid) {
+	var text strings.Builder
+	table(&text)
+	for line := range strings.Lines(text.String()) {
+		g = append(g, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
+	}
+	return g
+}
 
 func (g grid) fit(spare []string) {
 	if g.tooWide() {
@@ -56,13 +60,19 @@ func (g grid) fit(spare []string) {
 	}
 }
 
+func (g grid) widths() []int {
+	widths := make([]int, len(g[0]))
+	for _, cells := range g {
+		for i, cell := range cells {
+			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+		}
+	}
+	return widths
+}
+
 func (g grid) tooWide() bool {
 	total := -columnGap
-	for column := range g[0] {
-		width := 0
-		for _, cells := range g {
-			width = max(width, utf8.RuneCountInString(cells[column]))
-		}
+	for _, width := range g.widths() {
 		total += width + columnGap
 	}
 	return total > tableWidth
@@ -79,7 +89,7 @@ func (g grid) rewrite(change func(string) string) {
 
 // cutText shortens a text to most characters. It leaves numbers alone.
 func cutText(s string, most int) string {
-	if utf8.RuneCountInString(s) <= most || strings.Trim(s, "0123456789.") == "" {
+	if utf8.RuneCountInString(s) <= most || strings.Trim(s, "0123456789.,") == "" {
 		return s
 	}
 	return fmt.Sprintf("%.*s…", most-1, s)

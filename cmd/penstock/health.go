@@ -23,6 +23,7 @@ func (a *app) healthCommand() *cobra.Command {
 		Short: "Check that every node in --addr is alive, or ready",
 		Long: `Check /healthz of every node in --addr, or /readyz with --ready. A node is ready when it has caught up,
 can serve requests and knows a leader. The exit code is 1 if any node fails the check.
+A standby is never ready; "status --check" checks a holder together with its standby.
 The check needs no token. With a viewer's token, --ready also shows why a node is not ready.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -43,6 +44,8 @@ type nodeHealth struct {
 	Addr   string `json:"addr"`
 	OK     bool   `json:"ok"`
 	Reason string `json:"reason,omitempty"`
+	// Standby is not ready, as it should be, so that a load balancer sends it nothing.
+	Standby bool `json:"standby,omitempty"`
 }
 
 func (a *app) untilHealthy(ctx context.Context, ready bool, wait time.Duration) ([]nodeHealth, error) {
@@ -82,6 +85,8 @@ func (a *app) look(ctx context.Context, ready bool) (states []nodeHealth, all bo
 		state := nodeHealth{Addr: addr, OK: true}
 		if err := ask(ctx); err != nil {
 			state.OK, state.Reason, all = false, err.Error(), false
+			p, answered := client.AsProblem(err)
+			state.Standby = answered && p.Standby != ""
 		}
 		states = append(states, state)
 		c.Close()
@@ -97,7 +102,9 @@ func (a *app) printHealth(states []nodeHealth) error {
 	err := a.print(map[string]any{"nodes": states}, func(w io.Writer) {
 		for _, s := range states {
 			word := "ok"
-			if !s.OK {
+			if s.Standby {
+				word = "standby"
+			} else if !s.OK {
 				word = "failed"
 			}
 			row(w, s.Addr, word, s.Reason)

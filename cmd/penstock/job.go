@@ -11,6 +11,8 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/loop"
+	"penstock/internal/words"
 )
 
 // jobPoll is the interval at which a waiting command reads the job.
@@ -62,7 +64,11 @@ func (a jobCommands) show() *cobra.Command {
 			}
 			defer c.Close()
 			if wait {
-				return a.await(cmd.Context(), c, list[0])
+				j, err := a.await(cmd.Context(), c, list[0])
+				if err != nil {
+					return err
+				}
+				return cmp.Or(a.printJob(j), jobVerdict(j))
 			}
 			j, err := c.Job(cmd.Context(), list[0])
 			if err != nil {
@@ -77,27 +83,32 @@ func (a jobCommands) show() *cobra.Command {
 
 const waitUsage = "wait for the job's end; exit with 1 unless it delivered every selected event"
 
-// await prints the job once it has ended. It tolerates a minute of errors, so that it outlasts a failover.
-func (a jobCommands) await(ctx context.Context, c *client.Client, id string) error {
+// await returns the job once it has ended. It tolerates a minute of errors, so that it outlasts a failover.
+func (a jobCommands) await(ctx context.Context, c *client.Client, id string) (apitype.Job, error) {
+	bar := a.progress()
+	defer bar.end()
 	var answered time.Time
 	for {
 		switch j, err := c.Job(ctx, id); {
-		case err != nil && time.Since(answered) > time.Minute:
-			return err
-		case err != nil:
-		case j.EndedAt == "":
+		case err != nil && time.Since(answered) > time.Minute, err == nil && j.EndedAt != "":
+			return j, err
+		case err == nil:
 			answered = time.Now()
-		case j.State == "done" && j.Failed+j.Gone == 0:
-			return a.printJob(j)
-		default:
-			return cmp.Or(a.printJob(j), errReported)
+			bar.show(j.Total-j.Pending, j.Total, fmt.Sprintf("%s delivered, %s failed, %s pending; %s",
+				words.Number(j.Delivered), words.Number(j.Failed), words.Number(j.Pending), cmp.Or(j.Detail, j.State)))
 		}
-		select {
-		case <-time.After(jobPoll):
-		case <-ctx.Done():
-			return ctx.Err()
+		if !loop.Sleep(ctx, jobPoll) {
+			return apitype.Job{}, fmt.Errorf("the wait has ended, but the job goes on: %w", ctx.Err())
 		}
 	}
+}
+
+// jobVerdict is the exit code for a job that has ended.
+func jobVerdict(j apitype.Job) error {
+	if j.State == "done" && j.Failed+j.Gone == 0 {
+		return nil
+	}
+	return errReported
 }
 
 func (a jobCommands) printJob(j apitype.Job) error {

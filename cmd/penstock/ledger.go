@@ -18,6 +18,7 @@ func (a *app) ledgerCommand() *cobra.Command {
 		Use:   "ledger [CHANNEL]",
 		Short: "Count the events of each emitter by delivery state",
 		Long: `Show the ledger of each emitter: accepted = delivered + filtered + dead + poison + discarded + lost + pending.
+Parked events are a part of the pending ones. They have used up their retries, and later events of their keys wait.
 The exit code is 1 if a ledger does not balance.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -69,6 +70,9 @@ func (a *app) printLedgers(ledgers []apitype.Ledger) error {
 		balanced = balanced && l.Balanced
 		for _, e := range l.Emitters {
 			balanced = balanced && holds(e)
+			if e.Parked > 0 && a.output != "json" {
+				a.warnOf(l.Channel+"/"+e.Emitter, []string{"parked events block their keys; see why with: penstock dlq --channel " + l.Channel})
+			}
 		}
 	}
 	if !balanced {
@@ -79,10 +83,10 @@ func (a *app) printLedgers(ledgers []apitype.Ledger) error {
 }
 
 func ledgerTable(w io.Writer, ledgers []apitype.Ledger) {
-	row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "FILTERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "BALANCED")
+	row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "FILTERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "PARKED", "BALANCED")
 	for _, l := range ledgers {
 		if len(l.Emitters) == 0 {
-			row(w, l.Channel, "", "", l.Accepted, "", "", "", "", "", "", "", yesNo(l.Balanced))
+			row(w, l.Channel, "", "", l.Accepted, "", "", "", "", "", "", "", "", yesNo(l.Balanced))
 		}
 		for _, e := range l.Emitters {
 			owner := e.Owner
@@ -94,7 +98,7 @@ func ledgerTable(w io.Writer, ledgers []apitype.Ledger) {
 			case e.Draining:
 				owner += " (draining)"
 			}
-			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Filtered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, yesNo(holds(e)))
+			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Filtered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, e.Parked, yesNo(holds(e)))
 		}
 	}
 }
@@ -154,7 +158,7 @@ func explainEvent(w io.Writer, e apitype.ExplainedEvent) {
 			row(w, "  last attempt:", d.LastAttempt)
 		}
 		if d.LastClass != "" {
-			row(w, "  last failure:", lastFailure(d))
+			row(w, "  last failure:", failureText(d.LastClass, d.LastStatus, d.LastReason))
 		}
 		printWaiting(w, d)
 		row(w, "  batch:", d.BatchID)
@@ -181,17 +185,6 @@ func printWaiting(w io.Writer, d apitype.Delivery) {
 	if id != "" && d.State == "pending" {
 		row(w, "  to free the key:", "penstock dlq replay "+id+", or dlq discard")
 	}
-}
-
-func lastFailure(d apitype.Delivery) string {
-	s := d.LastClass
-	if d.LastStatus != 0 {
-		s += fmt.Sprintf(", status %d", d.LastStatus)
-	}
-	if d.LastReason != "" {
-		s += ", " + d.LastReason
-	}
-	return s
 }
 
 // in formats the time remaining until stamp.

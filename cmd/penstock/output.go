@@ -4,9 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"text/tabwriter"
+	"time"
 	"unicode"
+
+	"penstock/internal/words"
 )
 
 // printsYAML is the annotation of commands that also accept --output yaml.
@@ -62,3 +66,55 @@ func yesNo(b bool) string {
 
 // talk writes one line to standard error.
 func (a *app) talk(format string, v ...any) { fmt.Fprintf(a.stderr, format+"\n", v...) }
+
+// warn prints the server's warnings on standard error.
+func (a *app) warn(warnings []string) {
+	for _, text := range warnings {
+		a.talk("warning: %s", plain(text))
+	}
+}
+
+// warnOf is warn for a command that has several subjects.
+func (a *app) warnOf(subject string, warnings []string) {
+	a.warn(each(warnings, func(text string) string { return subject + ": " + text }))
+}
+
+// when gives a time with its distance from now, and "" for the zero time.
+func when(t time.Time) string {
+	stamp := t.UTC().Format(time.RFC3339)
+	switch ahead := time.Until(t); {
+	case t.IsZero():
+		return ""
+	case ahead > 0:
+		return stamp + ", in " + words.Duration(ahead+time.Second-1)
+	}
+	return stamp + ", " + words.Duration(time.Since(t)) + " ago"
+}
+
+// whenText is when for a time in RFC 3339. It leaves other texts alone.
+func whenText(stamp string) string {
+	t, err := time.Parse(time.RFC3339Nano, stamp)
+	if err != nil {
+		return stamp
+	}
+	return when(t)
+}
+
+// quoted is the start of a destination's answer, or "" if it has none.
+func quoted(answer string) string {
+	if strings.TrimSpace(answer) == "" {
+		return ""
+	}
+	return words.Quote(answer, 300)
+}
+
+// failureText names the status once, although the reason of a webhook begins with it.
+func failureText(class string, status int, reason string) string {
+	if code := strconv.Itoa(status); status != 0 && !strings.HasPrefix(reason, code) {
+		reason = strings.TrimSpace(code + " " + reason)
+	}
+	if reason == "" || class == "" {
+		return reason + class
+	}
+	return reason + " (" + class + ")"
+}

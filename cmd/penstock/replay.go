@@ -1,7 +1,10 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -10,7 +13,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// jobStarter holds the flags that "replay" and "dlq replay" share, and starts their job.
+// jobStarter holds the flags that "replay" and "dlq replay" share, and starts their jobs.
 type jobStarter struct {
 	jobCommands
 	req          apitype.JobRequest
@@ -20,10 +23,6 @@ type jobStarter struct {
 func newJobStarter(a *app, c *cobra.Command, kind string) *jobStarter {
 	s := &jobStarter{jobCommands: jobCommands{a}, req: apitype.JobRequest{Kind: kind}}
 	f := c.Flags()
-	f.StringVar(&s.req.Channel, "channel", "", "the job's channel")
-	f.StringVar(&s.req.Emitter, "emitter", "", "the job's emitter")
-	f.StringVar(&s.req.Type, "type", "", "only events of this type, or with a prefix such as order.*")
-	f.StringVar(&s.req.Since, "since", "", "start this long ago (2h), or at this time (RFC 3339)")
 	f.Uint64Var(&s.req.FromIndex, "from-index", 0, "start at this log index")
 	f.StringVar(&s.req.Rate, "rate", "", "send at most this many events, such as 100/s")
 	f.BoolVar(&s.req.NewIDs, "new-ids", false, "give the events new ids, so that the destination cannot ignore them as repeats")
@@ -40,14 +39,23 @@ func replayCommand(a *app) *cobra.Command {
 Try --dry-run first: it counts the events, and those that are gone. For dead letters, use "dlq replay".`,
 	}
 	s := newJobStarter(a, c, apitype.JobDelivered)
-	c.RunE = func(cmd *cobra.Command, _ []string) error { return s.start(cmd) }
+	c.Flags().StringVar(&s.req.Channel, "channel", "", "the job's channel")
+	c.Flags().StringVar(&s.req.Emitter, "emitter", "", "the job's emitter")
+	c.Flags().StringVar(&s.req.Type, "type", "", "only events of this type, or with a prefix such as order.*")
+	c.Flags().StringVar(&s.req.Since, "since", "", "start this long ago (2h), or at this time (RFC 3339)")
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		if s.req.Channel == "" || s.req.Emitter == "" {
+			return usageError{errors.New("a job needs --channel and --emitter")}
+		}
+		return a.connected(func(c *client.Client) error { return s.replayEach(cmd.Context(), c, s.job) })
+	}
 	return c
 }
 
 func dlqReplayCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
-		Use: "replay (ID... | --channel C --emitter E)", Short: "Replay 1 to 50 dead letters by id, or any number as a job",
-		Long: `Send dead letters again. Check first that the destination works.
+		Use: "replay (ID... | --channel C)", Short: "Send dead letters again, by id or by the flags that select them",
+		Long: `Send dead letters again. Check first that the destination works, for example with "emitter test".
 
 With ids, make one attempt for each and wait for its status: delivered, filtered, failed, not_found, resolved,
 in_progress, forbidden or unknown. Filtered and resolved are no failures. If a status is unknown, check it with "dlq show".
@@ -55,11 +63,11 @@ in_progress, forbidden or unknown. Filtered and resolved are no failures. If a s
 An emitter gets only the events that its types and filter select. Poison that its own emitter does not select is closed
 as filtered.
 
-With --channel and --emitter, start a job that runs in the cluster. Follow it with "job show".`,
-		Args: args(cobra.MaximumNArgs(50)),
+With --channel, start a job for each emitter, or only for --emitter. A job runs in the cluster. Follow it with "job show".
+No job sends parked events. --state parked retries their emitter instead, as "emitter retry" does.`,
 	}
 	s := newJobStarter(a, c, apitype.JobDeadLetters)
-	c.Flags().StringVar(&s.req.Error, "error", "", "only dead letters with this status (404), range (4xx) or class (transient)")
+	addSelector(c, &s.req.Selector)
 	c.Flags().BoolVar(&s.req.Force, "force", false, "also replay poison events")
 	c.Flags().StringVar(&s.req.To, "to", "", "send copies to this emitter; the dead letters stay open")
 	c.Flags().BoolVar(&s.req.IgnoreFilter, "ignore-filter", false, "send also what the emitter does not select; needs the role consumer")
@@ -69,7 +77,7 @@ With --channel and --emitter, start a job that runs in the cluster. Follow it wi
 			return usageError{errors.New("--close needs ids and --to")}
 		}
 		if len(ids) == 0 {
-			return s.start(cmd)
+			return s.replaySelected(cmd.Context())
 		}
 		r := apitype.ActRequest{
 			Reason: s.req.Reason, Force: s.req.Force, IgnoreFilter: s.req.IgnoreFilter, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes,
@@ -80,46 +88,138 @@ With --channel and --emitter, start a job that runs in the cluster. Follow it wi
 		if !cmd.Flags().Changed("timeout") {
 			a.timeout = replayTimeout
 		}
-		return a.act(cmd, ids, r, (*client.Client).Replay, "delivered", "filtered", "resolved", "would_replay", "would_filter")
+		return a.act(cmd.Context(), replayByID, ids, r)
 	}
 	return c
 }
 
-func (s *jobStarter) start(cmd *cobra.Command) error {
-	if s.req.Channel == "" || s.req.Emitter == "" {
-		return usageError{errors.New("a job needs --channel and --emitter")}
+func (s *jobStarter) replaySelected(ctx context.Context) error {
+	r := s.req
+	whole := apitype.JobRequest{Kind: r.Kind, Reason: r.Reason, Selector: apitype.Selector{Channel: r.Channel, Emitter: r.Emitter, State: r.State}}
+	switch {
+	case r.Channel == "":
+		return usageError{errors.New("a replay needs ids, or --channel")}
+	case r.To != "" && r.Emitter == "":
+		return usageError{errors.New("--to needs ids, or --emitter")}
+	case isStuck(r.State) && r != whole:
+		return usageError{fmt.Errorf("--state %s retries all keys of an emitter, so it goes only with --channel, --emitter, --dry-run and --reason; "+
+			"to try some, pass their ids", r.State)}
 	}
-	c, err := s.connect()
+	return s.connected(func(c *client.Client) error {
+		switch {
+		case !isStuck(r.State):
+			return s.replayEach(ctx, c, s.job)
+		case s.dryRun:
+			return s.showGroups(ctx, c, r.Selector)
+		}
+		return s.replayEach(ctx, c, s.retryStuck)
+	})
+}
+
+// replayed is what came of a replay at one emitter.
+type replayed struct {
+	value    any          // for --output json
+	print    func() error // prints the value in any format; nil if there is none
+	warnings []string
+	verdict  error
+}
+
+// replayEach takes the emitters one after the other, so that with --wait it stays below the limit of running jobs. The
+// warnings come last, because they name what the replay has left out.
+func (s *jobStarter) replayEach(ctx context.Context, c *client.Client, one func(context.Context, *client.Client, apitype.JobRequest) replayed) error {
+	ctx, stop := interruptible(ctx)
+	defer stop()
+	names, err := selectedEmitters(ctx, c, s.req.Selector)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	if s.dryRun {
-		p, err := c.PreviewJob(cmd.Context(), s.req)
-		if err != nil {
-			return err
+	if len(names) == 0 {
+		s.talk("channel %s has no such events to replay", s.req.Channel)
+	}
+	asList := s.req.Emitter == "" && s.output == "json"
+	values, req := map[string]any{}, s.req
+	warnings := map[string][]string{}
+	var failed, verdict error
+	for _, req.Emitter = range names {
+		r := one(ctx, c, req)
+		if r.print != nil && asList {
+			values[req.Emitter] = r.value
+		} else if r.print != nil {
+			failed = errors.Join(failed, s.printPart(req, r))
 		}
-		s.warn(p.Warnings)
-		return s.print(jobPreviewJSONOf(p), func(w io.Writer) {
+		warnings[req.Emitter] = r.warnings
+		if errors.Is(r.verdict, errReported) {
+			verdict = cmp.Or(verdict, r.verdict)
+		} else if r.verdict != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s/%s: %w", req.Channel, req.Emitter, r.verdict))
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	if asList {
+		failed = errors.Join(failed, s.print(map[string]any{"channel": req.Channel, "emitters": values}, nil))
+	}
+	for _, name := range names {
+		s.warnOf(req.Channel+"/"+name, warnings[name])
+	}
+	return cmp.Or(failed, verdict)
+}
+
+// printPart sets the emitters of a whole channel apart.
+func (s *jobStarter) printPart(req apitype.JobRequest, r replayed) error {
+	if s.req.Emitter == "" {
+		fmt.Fprintf(s.stdout, "== %s/%s\n", req.Channel, req.Emitter)
+		defer fmt.Fprintln(s.stdout)
+	}
+	return r.print()
+}
+
+func (s *jobStarter) retryStuck(ctx context.Context, c *client.Client, req apitype.JobRequest) replayed {
+	r, err := s.retry(ctx, c, req.Channel, req.Emitter, req.Reason, retryWatch)
+	if err != nil {
+		return replayed{verdict: err}
+	}
+	return replayed{value: r, print: func() error { return s.present(r, r.describe) }, verdict: r.verdict()}
+}
+
+func (s *jobStarter) job(ctx context.Context, c *client.Client, req apitype.JobRequest) replayed {
+	if s.dryRun {
+		return s.preview(ctx, c, req)
+	}
+	j, err := c.StartJob(ctx, req)
+	if err != nil {
+		return replayed{verdict: err}
+	}
+	out := replayed{warnings: j.Warnings}
+	if req.Kind == apitype.JobDelivered { // these warn of repeats, so the operator may want to cancel
+		s.warn(j.Warnings)
+		out.warnings = nil
+	}
+	s.talk("follow the job with: penstock job show %s", plain(j.ID))
+	if s.wait {
+		ended, err := s.await(ctx, c, j.ID)
+		if err != nil {
+			out.verdict = err
+			return out
+		}
+		ended.Warnings = j.Warnings
+		j, out.verdict = ended, jobVerdict(ended)
+	}
+	out.value, out.print = j, func() error { return s.printJob(j) }
+	return out
+}
+
+func (s *jobStarter) preview(ctx context.Context, c *client.Client, req apitype.JobRequest) replayed {
+	p, err := c.PreviewJob(ctx, req)
+	if err != nil {
+		return replayed{verdict: err}
+	}
+	value := jobPreviewJSONOf(p)
+	return replayed{value: value, warnings: p.Warnings, print: func() error {
+		return s.print(value, func(w io.Writer) {
 			row(w, "WOULD SEND", "BATCHES", "SKIPPED", "GONE")
 			row(w, p.Selected, p.Batches, p.Skipped, p.Gone)
 		})
-	}
-	j, err := c.StartJob(cmd.Context(), s.req)
-	if err != nil {
-		return err
-	}
-	s.warn(j.Warnings)
-	s.talk("follow the job with: penstock job show %s", plain(j.ID))
-	if s.wait {
-		return s.await(cmd.Context(), c, j.ID)
-	}
-	return s.printJob(j)
-}
-
-// warn prints the server's warnings on standard error.
-func (a *app) warn(warnings []string) {
-	for _, text := range warnings {
-		a.talk("warning: %s", plain(text))
-	}
+	}}
 }

@@ -56,7 +56,9 @@ func restore(a *app, cfg config.Config, from string, opts backup.RestoreOptions)
 	defer in.Close()
 	opts.Actor = localActor()
 	logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	report, err := storage.Restore(cfg, storage.Host{}, in, opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
+	bar := a.progress()
+	report, err := storage.Restore(cfg, storage.Host{}, bar.reading("restored", in), opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
+	bar.end()
 	if err != nil {
 		return err
 	}
@@ -72,7 +74,7 @@ func restore(a *app, cfg config.Config, from string, opts backup.RestoreOptions)
 		}
 		row(w, "next:", next)
 		if len(report.Paused) > 0 {
-			row(w, "then:", "make sure that the old cluster is stopped, and run `penstock emitter resume` or `source resume` for each")
+			row(w, "then:", "make sure that the old cluster is stopped, and run `penstock emitter resume CHANNEL`, and `source resume` for each source")
 		}
 	})
 }

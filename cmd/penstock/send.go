@@ -12,6 +12,7 @@ import (
 
 	"penstock/internal/spec"
 	"penstock/internal/tool/feed"
+	"penstock/internal/words"
 )
 
 func (a *app) sendCommand() *cobra.Command {
@@ -73,7 +74,7 @@ func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
 	progress := a.progress()
-	cfg.Progress, cfg.Waiting = progress.show, progress.waiting(cfg.RetryFor)
+	cfg.Progress, cfg.Waiting = showSent(progress, inputSize(files)), a.showStall(progress, cfg.RetryFor)
 	f := feed.New(cfg, c)
 	if len(files) == 0 {
 		files = []string{"-"}
@@ -160,34 +161,31 @@ func (r *waitingReader) Read(p []byte) (int, error) {
 	}
 }
 
-// progress is one line on a terminal's standard error, rewritten at most ten times a second.
-type progress struct {
-	app   *app
-	w     io.Writer // nil: no terminal
-	start time.Time
-	last  time.Time
-	shown bool
-}
-
-func (a *app) progress() *progress {
-	p := &progress{app: a, start: time.Now()}
-	if isTerminal(a.stderr) {
-		p.w = unescaped(a.stderr)
+// inputSize returns the size of all files together, or 0 if one of them has none.
+func inputSize(files []string) (total uint64) {
+	for _, file := range files {
+		size := regularSize(os.Stat(file))
+		if size == 0 || file == "-" {
+			return 0
+		}
+		total += size
 	}
-	return p
+	return total
 }
 
-func (p *progress) show(s feed.Summary) {
-	if p.w == nil || time.Since(p.last) < 100*time.Millisecond {
-		return
+// showSent counts one newline for each event. After a resume, it does not know how much of the input is left.
+func showSent(p *progress, total uint64) func(feed.Summary) {
+	return func(s feed.Summary) {
+		if s.Resumed != "" {
+			total = 0
+		}
+		p.show(s.Bytes+s.Sent, total, fmt.Sprintf("sent %s, %s, %s/s, %d retries",
+			words.Count(s.Sent, "event"), words.Bytes(s.Bytes), words.Rate(p.perSecond(s.Sent)), s.Retries))
 	}
-	p.last, p.shown = time.Now(), true
-	rate := float64(s.Sent) / max(time.Since(p.start).Seconds(), 1e-3)
-	fmt.Fprintf(p.w, "\r\033[Ksent %d events, %.1f MiB, %.0f/s, %d retries", s.Sent, float64(s.Bytes)/(1<<20), rate, s.Retries)
 }
 
-// waiting returns a callback that occasionally prints why sending is stalled. It ignores the first failures.
-func (p *progress) waiting(limit time.Duration) func(error) {
+// showStall returns a callback that occasionally prints why sending is stalled. It ignores the first failures.
+func (a *app) showStall(p *progress, limit time.Duration) func(error) {
 	var tries int
 	var said time.Time
 	return func(err error) {
@@ -196,12 +194,6 @@ func (p *progress) waiting(limit time.Duration) func(error) {
 		}
 		said = time.Now()
 		p.end()
-		p.app.talk("penstock: retrying for up to %s: %v%s", limit, err, p.app.hint(err))
-	}
-}
-
-func (p *progress) end() {
-	if p.shown {
-		fmt.Fprint(p.w, "\r\033[K")
+		a.talk("penstock: retrying for up to %s: %v%s", limit, err, a.hint(err))
 	}
 }

@@ -17,9 +17,11 @@ import (
 
 func sourceCommand(a *app) *cobra.Command {
 	c := group(&cobra.Command{Use: "source", Short: "List, pause and resume sources, and decide on their gaps"})
-	c.AddCommand(pauseCommands(a, "source", "Pause a source; it keeps its checkpoint", (*client.Client).PauseSource)...)
+	paused := flagOf{kind: "source", name: "paused", done: "done", set: (*client.Client).PauseSource}
 	skip := flagOf{kind: "source", name: "skip", done: "requested; penstock source list shows the result", set: (*client.Client).DecideGap}
 	c.AddCommand(
+		paused.command(a, "pause", "Pause a source; it keeps its checkpoint", true),
+		paused.command(a, "resume", "Resume a paused source", false),
 		skip.command(a, "skip", "Accept the loss at the gap where a source has stopped, and go on behind it", true),
 		skip.command(a, "retry", "Check the gap of a source again, after the other system was repaired", false),
 	)

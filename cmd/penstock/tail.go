@@ -141,10 +141,10 @@ func (a *app) printEvent(w io.Writer, e client.TailEvent) error {
 			data = string(r[:shownData]) + "…"
 		}
 	}
-	head := fmt.Sprintf("%-10s  ", e.Position)
+	at := "-"
 	if t, err := time.Parse(time.RFC3339Nano, ev.Time); err == nil {
-		head += t.UTC().Format(time.RFC3339) + "  "
+		at = t.UTC().Format(time.RFC3339)
 	}
-	_, err = fmt.Fprintf(w, "%s%s  %s  %s  %s\n", head, plain(ev.Type), plain(ev.Source), plain(ev.ID), data)
+	_, err = fmt.Fprintf(w, "%-10s  %-20s  %s  %s  %s  %s\n", e.Position, at, plain(ev.Type), plain(ev.Source), plain(ev.ID), data)
 	return err
 }

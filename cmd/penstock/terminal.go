@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"unicode"
 	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
 )
 
 // escaper writes characters that could control a terminal as \uXXXX. Standard output and standard error go
@@ -41,13 +44,27 @@ func unescaped(w io.Writer) io.Writer {
 	return w
 }
 
-func isTerminal(w io.Writer) bool {
-	f, ok := unescaped(w).(interface{ Stat() (fs.FileInfo, error) })
+// isTerminal takes a reader or a writer.
+func isTerminal(stream any) bool {
+	if w, ok := stream.(io.Writer); ok {
+		stream = unescaped(w)
+	}
+	f, ok := stream.(interface{ Stat() (fs.FileInfo, error) })
 	if !ok {
 		return false
 	}
 	info, err := f.Stat()
 	return err == nil && info.Mode()&fs.ModeCharDevice != 0
+}
+
+// sizeOf returns the size of a terminal, or a usual one if it is not known.
+func sizeOf(w io.Writer) (columns, rows int) {
+	if f, ok := unescaped(w).(*os.File); ok {
+		if size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ); err == nil && size.Col > 0 && size.Row > 0 {
+			return int(size.Col), int(size.Row)
+		}
+	}
+	return tableWidth, 24
 }
 
 // payloadOut is standard output for events. A file or a pipe gets them byte for byte.

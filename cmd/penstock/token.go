@@ -33,8 +33,8 @@ func (a *app) token() (string, error) {
 }
 
 func (a *app) tokenCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "token", Short: "Generate and hash access tokens"})
-	c.AddCommand(a.tokenNew(), a.tokenHash())
+	c := group(&cobra.Command{Use: "token", Short: "Generate, list, revoke and hash access tokens"})
+	c.AddCommand(a.tokenNew(), a.tokenList(), a.tokenRevoke(), a.tokenHash())
 	return c
 }
 
@@ -107,10 +107,8 @@ func (a *app) issueToken(e access.Entry, write, add string) error {
 }
 
 func (a *app) printToken(token string, e access.Entry, text string) error {
-	v := map[string]any{"name": e.Name, "hash": e.Hash, "allow": e.Allow, "deny": append([]string{}, e.Deny...)}
-	if e.Quota != (access.Quota{}) {
-		v["quota"] = map[string]any{"events": e.Quota.Events, "bytes": e.Quota.Bytes}
-	}
+	v := entryJSONOf(e)
+	v["hash"] = e.Hash
 	if token != "" {
 		v["token"] = token
 	}

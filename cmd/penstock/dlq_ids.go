@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+const (
+	// replayTimeout exceeds the default webhook.timeout, so a hanging destination counts as failed, not unknown.
+	replayTimeout = 25 * time.Second
+	// idsPerRequest is the limit of the API.
+	idsPerRequest = 50
+)
+
+// idAct is a replay or a discard by id.
+type idAct struct {
+	do   func(*client.Client, context.Context, apitype.ActRequest) (apitype.ActResult, error)
+	good []string // the statuses that are no failure
+	// stops are the statuses after which no further request is made. A node keeps the order of a key only within one.
+	stops []string
+}
+
+var (
+	replayByID = idAct{
+		do: (*client.Client).Replay, good: []string{"delivered", "filtered", "resolved", "would_replay", "would_filter"},
+		stops: []string{"failed", "unknown", "in_progress"},
+	}
+	discardByID = idAct{do: (*client.Client).Discard, good: []string{"discarded", "resolved"}}
+)
+
+// actResults joins the answers to several requests. Intent and RequestID are those of the first.
+type actResults struct {
+	apitype.ActResult
+	MoreIntents []string `json:"more_intents,omitempty"`
+}
+
+func (r *actResults) add(part apitype.ActResult) {
+	if r.Counts == nil {
+		r.Intent, r.RequestID, r.Counts = part.Intent, part.RequestID, map[string]int{}
+	} else if part.Intent != "" {
+		r.MoreIntents = append(r.MoreIntents, part.Intent)
+	}
+	for status, n := range part.Counts {
+		r.Counts[status] += n
+	}
+	r.Results = append(r.Results, part.Results...)
+	for _, text := range part.Warnings {
+		if !slices.Contains(r.Warnings, text) {
+			r.Warnings = append(r.Warnings, text)
+		}
+	}
+}
+
+func (r *actResults) count(statuses ...string) (n int) {
+	for _, s := range statuses {
+		n += r.Counts[s]
+	}
+	return n
+}
+
+// act fails if any id failed, with exitUnknown if any outcome is unknown.
+func (a *app) act(ctx context.Context, act idAct, ids []string, r apitype.ActRequest) error {
+	var all actResults
+	failed := a.connected(func(c *client.Client) error { return act.run(ctx, c, ids, r, &all, a.progress()) })
+	if len(all.Results) == 0 {
+		return failed
+	}
+	err := a.print(all, func(w io.Writer) {
+		row(w, "ID", "STATUS", "DETAIL")
+		for _, s := range all.Results {
+			row(w, s.ID, s.Status, s.Detail)
+		}
+	})
+	a.warn(all.Warnings)
+	switch {
+	case failed != nil:
+		return fmt.Errorf("after %d of %d ids: %w", len(all.Results), len(ids), failed)
+	case err != nil:
+		return err
+	case all.count("unknown") > 0:
+		return errActUnknown
+	case all.count(act.good...) < len(ids):
+		return errReported
+	}
+	return nil
+}
+
+// run makes the requests one after the other, in the order of the ids.
+func (act idAct) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActRequest, all *actResults, bar *progress) error {
+	defer bar.end()
+	for r.IDs = range slices.Chunk(ids, idsPerRequest) {
+		if !r.DryRun && all.count(act.stops...) > 0 {
+			all.add(notSent(r.IDs))
+			continue
+		}
+		if done := len(all.Results); done > 0 {
+			bar.show(uint64(done), uint64(len(ids)), words.Number(done)+" of "+words.Count(len(ids), "id"))
+		}
+		part, err := act.do(c, ctx, r)
+		if err != nil {
+			return err
+		}
+		all.add(part)
+	}
+	return nil
+}
+
+func notSent(ids []string) apitype.ActResult {
+	return apitype.ActResult{Counts: map[string]int{"failed": len(ids)}, Results: each(ids, func(id string) apitype.ActStatus {
+		return apitype.ActStatus{ID: id, Status: "failed", Detail: "not sent, because an earlier id was not delivered and may have the same key"}
+	})}
+}

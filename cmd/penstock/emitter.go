@@ -1,0 +1,159 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+func (a *app) emitterCommand() *cobra.Command {
+	c := group(&cobra.Command{Use: "emitter", Short: "Show, test, retry, pause and resume emitters"})
+	paused := flagOf{kind: "emitter", name: "paused", done: "done", set: (*client.Client).PauseEmitter, all: emitterNames}
+	c.AddCommand(a.emitterList(), a.emitterShow(), a.emitterTest(), a.emitterRetry(),
+		paused.command(a, "pause", "Pause an emitter, or all of a channel; their deliveries stay pending", true),
+		paused.command(a, "resume", "Resume a paused emitter, or all of a channel", false))
+	return c
+}
+
+func emitterNames(ctx context.Context, c *client.Client, channel string) ([]string, error) {
+	return emittersWhere(ctx, c, channel, func(apitype.LedgerRow) bool { return true })
+}
+
+// emittersWhere names the emitters of a channel whose ledger passes a test.
+func emittersWhere(ctx context.Context, c *client.Client, channel string, test func(apitype.LedgerRow) bool) ([]string, error) {
+	l, err := c.Ledger(ctx, channel)
+	names := []string{}
+	for _, e := range l.Emitters {
+		if !e.Removed && test(e) {
+			names = append(names, e.Emitter)
+		}
+	}
+	return names, err
+}
+
+// emitterVerb builds a command for one emitter.
+func (a *app) emitterVerb(verb, short, long string, do func(ctx context.Context, c *client.Client, channel, name string) error) *cobra.Command {
+	return &cobra.Command{
+		Use: verb + " CHANNEL/EMITTER", Short: short, Long: long, Args: args(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, list []string) error {
+			channel, name, _ := strings.Cut(list[0], "/")
+			if channel == "" || name == "" {
+				return usageError{fmt.Errorf("%q: want CHANNEL/EMITTER, as `penstock emitter list` prints it", list[0])}
+			}
+			return a.connected(func(c *client.Client) error { return do(cmd.Context(), c, channel, name) })
+		},
+	}
+}
+
+func (a *app) emitterList() *cobra.Command {
+	return &cobra.Command{
+		Use: "list [CHANNEL]", Short: "List the emitters with their state and backlog", Args: args(cobra.MaximumNArgs(1)),
+		RunE: func(cmd *cobra.Command, list []string) error {
+			return a.connected(func(c *client.Client) error {
+				all, err := c.Emitters(cmd.Context(), cmp.Or(list...))
+				if err != nil {
+					return err
+				}
+				if len(all.Silent) > 0 {
+					defer a.warn([]string{"no answer from " + strings.Join(all.Silent, ", ") + ", so the state of their emitters is unknown"})
+				}
+				return a.present(all, func(p *page) { p.emitters(all.Emitters, time.Now()) })
+			})
+		},
+	}
+}
+
+func (a *app) emitterShow() *cobra.Command {
+	return a.emitterVerb("show", "Show an emitter's state, its last failure and what it waits for", "",
+		func(ctx context.Context, c *client.Client, channel, name string) error {
+			e, err := c.Emitter(ctx, channel, name)
+			if err != nil {
+				return err
+			}
+			return a.present(e, func(p *page) {
+				p.emitter(e.Emitter)
+				p.findings(e.Findings)
+			})
+		})
+}
+
+func (p *page) emitter(e apitype.Emitter) {
+	p.put(bold, e.Channel+"/"+e.Name+": ")
+	p.line(tints[e.State], e.State)
+	l := e.Ledger
+	p.field("detail", e.Detail)
+	p.field("since", when(e.Since))
+	p.field("destination", strings.TrimSpace(e.Kind+" "+e.Destination))
+	p.field("owner", l.Owner)
+	p.field("delivered", fmt.Sprintf("%s in all, %s a second", words.Number(l.Delivered), words.Rate(e.Recent.Delivered)))
+	p.field("pending", fmt.Sprintf("%s; %s running, %s waiting", words.Number(l.Pending), words.Count(e.InFlight, "attempt"), words.Number(e.Retrying)))
+	p.field("oldest", when(e.OldestPending))
+	if b := e.Backlog; b != nil && b.Bytes > 0 {
+		p.field("backlog", words.Bytes(b.Bytes)+" of "+words.Bytes(b.LimitBytes))
+	}
+	if e.ParkedKeys > 0 {
+		p.field("parked", words.Count(l.Parked, "event")+" of "+words.Count(e.ParkedKeys, "key"))
+	}
+	p.field("dead letters", fmt.Sprintf("%s, and %s", words.Number(l.Dead), words.Count(l.Poison, "poison event")))
+	p.field("last success", when(e.LastSuccess))
+	if f := e.LastFailure; f != nil {
+		p.field("last failure", whenText(f.At))
+		p.field("  error", failureText(f.Class, f.Status, f.Error))
+		p.field("  answer", quoted(f.Response))
+	}
+	p.field("next attempt", when(e.NextAttempt))
+	if e.Pace > 0 {
+		p.field("pace", words.Rate(e.Pace)+" requests a second")
+	}
+}
+
+func (a *app) emitterTest() *cobra.Command {
+	var reason string
+	c := a.emitterVerb("test", "Try an emitter's destination once, and print the answer",
+		`Send one request that is marked as a test to a webhook. For other kinds, make a check that writes nothing.
+The emitter's owner does this, with its network and its secrets. The test is audited, and changes no ledger.
+The exit code is 1 if the test fails.`,
+		func(ctx context.Context, c *client.Client, channel, name string) error {
+			t, err := c.TestEmitter(ctx, channel, name, reason)
+			if err != nil {
+				return err
+			}
+			colour, verdict, failed := green, "passed", error(nil)
+			if !t.OK {
+				colour, verdict, failed = red, "failed", errReported
+			}
+			return cmp.Or(a.present(t, func(p *page) {
+				p.line(colour, channel+"/"+name+" "+verdict+" the test")
+				p.field("result", t.Detail)
+				p.field("answer", quoted(t.Response))
+				p.field("event", t.EventID)
+				p.field("took", fmt.Sprintf("%s, from %s", t.Took, t.Node))
+			}), failed)
+		})
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
+	return c
+}
+
+// emitters adds the table that status, top and "emitter list" share.
+func (p *page) emitters(all []apitype.Emitter, now time.Time) {
+	p.table(func(w io.Writer) {
+		row(w, "EMITTER", "STATE", "KIND", "OWNER", "DELIVERED/S", "PENDING", "OLDEST", "PARKED", "DEAD", "POISON", "DETAIL")
+		for _, e := range all {
+			l, oldest := e.Ledger, ""
+			if !e.OldestPending.IsZero() {
+				oldest = words.Duration(now.Sub(e.OldestPending))
+			}
+			row(w, e.Channel+"/"+e.Name, e.State, e.Kind, l.Owner, words.Rate(e.Recent.Delivered), words.Number(l.Pending), oldest,
+				words.Number(l.Parked), words.Number(l.Dead), words.Number(l.Poison), e.Detail)
+		}
+	}, "KIND", "OWNER")
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"penstock/client"
+)
+
+// flagOf is a yes or no that an operator sets for an emitter or a source, with one command for each value.
+type flagOf struct {
+	kind, name string
+	done       string // ends the output
+	set        func(c *client.Client, ctx context.Context, channel, name string, value bool, reason string) error
+	// all names what a bare channel stands for. Without it, the command needs a name.
+	all func(ctx context.Context, c *client.Client, channel string) ([]string, error)
+}
+
+func (f flagOf) command(a *app, verb, help string, value bool) *cobra.Command {
+	var reason string
+	target := "CHANNEL/" + strings.ToUpper(f.kind)
+	if f.all != nil {
+		target = "CHANNEL[/" + strings.ToUpper(f.kind) + "]"
+	}
+	sub := &cobra.Command{
+		Use: verb + " " + target, Short: help, Args: args(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, list []string) error {
+			channel, name, named := strings.Cut(list[0], "/")
+			if channel == "" || name == "" && (named || f.all == nil) { // "orders/$UNSET" must not mean all
+				return usageError{fmt.Errorf("%q: want %s", list[0], target)}
+			}
+			return a.connected(func(c *client.Client) error {
+				if !named {
+					return f.setAll(a, cmd, c, channel, value, reason)
+				}
+				if err := f.set(c, cmd.Context(), channel, name, value, reason); err != nil {
+					return err
+				}
+				return a.print(map[string]any{"channel": channel, f.kind: name, f.name: value}, func(w io.Writer) { row(w, verb, list[0], f.done) })
+			})
+		},
+	}
+	sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
+	return sub
+}
+
+// setAll stops at the first error, and prints what it has changed until then.
+func (f flagOf) setAll(a *app, cmd *cobra.Command, c *client.Client, channel string, value bool, reason string) error {
+	names, failed := f.all(cmd.Context(), c, channel)
+	if failed == nil && len(names) == 0 {
+		return fmt.Errorf("channel %s has no %s", channel, f.kind)
+	}
+	for i, name := range names {
+		if err := f.set(c, cmd.Context(), channel, name, value, reason); err != nil {
+			names, failed = names[:i], fmt.Errorf("%s %s/%s: %w", cmd.Name(), channel, name, err)
+			break
+		}
+	}
+	if len(names) == 0 {
+		return failed
+	}
+	return errors.Join(failed, a.print(map[string]any{"channel": channel, f.kind + "s": names, f.name: value}, func(w io.Writer) {
+		for _, name := range names {
+			row(w, cmd.Name(), channel+"/"+name, f.done)
+		}
+	}))
+}

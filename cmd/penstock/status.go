@@ -1,0 +1,128 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"penstock/client/apitype"
+	"penstock/internal/words"
+)
+
+// statusTop is the number of emitters in a status.
+const statusTop = 10
+
+func (a *app) statusCommand() *cobra.Command {
+	var check string
+	c := &cobra.Command{
+		Use: "status", Short: "Say what is wrong, and what to do about it", Args: args(cobra.NoArgs),
+		Long: `Print the findings: what is wrong, why, and the command to type next. The nodes and the emitters follow.
+The command asks every address of --addr at once, so name a standby there too. It needs no leader.
+
+With --check, the exit code is 0 without findings, 1 with findings, and 4 if no node gave its status.
+With --check=critical, warnings do not count. "cluster status" shows the state of Raft.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !slices.Contains([]string{"", apitype.Warning, apitype.Critical}, check) {
+				return usageError{fmt.Errorf("--check=%s: want warning or critical", check)}
+			}
+			s, err := a.newSurvey()
+			if err != nil {
+				return err
+			}
+			defer s.close()
+			o, err := s.take(cmd.Context(), statusTop)
+			if err != nil && check != "" {
+				a.talk("penstock: %v%s", err, a.hint(err))
+				return errActUnknown
+			}
+			if err == nil {
+				err = a.present(o, o.describe)
+			}
+			if err != nil {
+				return err
+			}
+			return o.verdict(check)
+		},
+	}
+	c.Flags().StringVar(&check, "check", "", "exit with 1 if a finding has at least this `severity`: warning or critical")
+	c.Flags().Lookup("check").NoOptDefVal = apitype.Warning
+	return c
+}
+
+// verdict chooses the exit code.
+func (o overview) verdict(check string) error {
+	switch {
+	case !o.answered && check != "":
+		return errActUnknown
+	case !o.answered, check == apitype.Warning && len(o.Findings) > 0, check == o.severity():
+		return errReported
+	}
+	return nil
+}
+
+// MarshalJSON puts the status behind the fields of "cluster status", which scripts read from this command too. As
+// there, they come from the first address that answers.
+func (o overview) MarshalJSON() ([]byte, error) {
+	status, err := json.Marshal(struct {
+		Severity string `json:"severity"`
+		apitype.Status
+		Addresses []reply `json:"addresses"`
+		Cluster   hidden  `json:"cluster,omitempty"`
+		NodeID    hidden  `json:"node_id,omitempty"`
+	}{Severity: o.severity(), Status: o.Status, Addresses: o.replies})
+	first := slices.IndexFunc(o.replies, func(r reply) bool { return r.State == addressAnswers })
+	if err != nil || first < 0 {
+		return status, err
+	}
+	cluster, err := json.Marshal(clusterJSONOf(*o.replies[first].cluster))
+	if err != nil {
+		return nil, err
+	}
+	return fmt.Appendf(nil, "%s,%s", cluster[:len(cluster)-1], status[1:]), nil
+}
+
+func (o overview) describe(p *page) {
+	o.headline(p)
+	p.findings(o.Findings)
+	if o.MoreFindings > 0 {
+		p.endLine()
+		p.say("", "There are "+words.Count(o.MoreFindings, "more finding")+".")
+	}
+	p.endLine()
+	p.table(o.nodeTable)
+	if len(o.Emitters) == 0 {
+		return
+	}
+	p.endLine()
+	p.emitters(o.Emitters, o.At)
+	if o.Totals.Emitters > len(o.Emitters) {
+		p.say("", fmt.Sprintf("These are %d of %s. See all with: penstock emitter list", len(o.Emitters), words.Count(o.Totals.Emitters, "emitter")))
+	}
+}
+
+func (o overview) headline(p *page) {
+	p.line(bold+";"+tints[o.severity()], o.Headline)
+	p.say("", o.Summary)
+}
+
+func (o overview) nodeTable(w io.Writer) {
+	row(w, "NODE", "ROLE", "STATE", "EMITTERS", "DETAIL")
+	for _, n := range o.Nodes {
+		role := "nonvoter"
+		switch {
+		case len(o.Nodes) == 1 && len(o.standbys()) > 0:
+			role = "holder"
+		case n.Leader:
+			role = "leader"
+		case n.Voter:
+			role = "voter"
+		}
+		row(w, n.ID, role, n.State, n.Owns, n.Reason)
+	}
+	for _, node := range o.standbys() {
+		row(w, node, "standby", apitype.NodeReady, "", "")
+	}
+}

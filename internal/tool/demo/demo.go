@@ -1,0 +1,102 @@
+// Package demo is the sample shop of "penstock dev --demo": two channels, gentle traffic, and a receiver for their
+// webhooks. The receiver refuses refunds until the user mends it, so that there is something to see and to repair.
+package demo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"penstock/client"
+	"penstock/internal/loop"
+)
+
+const (
+	// The first events come at once, so that the first look finds a failure.
+	firstOrders = 30
+	orderEvery  = 400 * time.Millisecond
+)
+
+// Demo is a shop whose receiver has its port.
+type Demo struct {
+	listener net.Listener
+	receiver Receiver
+}
+
+// Listen opens the receiver's port. The caller must call Close.
+func Listen(address string) (*Demo, error) {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("receiver of the demo: %w", err)
+	}
+	return &Demo{listener: l}, nil
+}
+
+// Close frees the port.
+func (d *Demo) Close() { _ = d.listener.Close() } // Run may have closed it
+
+func (d *Demo) url() string { return "http://" + d.listener.Addr().String() }
+
+// Guide tells the user what fails and how to mend it.
+func (d *Demo) Guide() string {
+	return fmt.Sprintf(`demo: a shop sends a few events a second, and its destination orders/billing refuses refunds
+  see what is wrong:     penstock status
+  mend the destination:  curl -X POST %s/mend
+  send them again:       penstock dlq replay --channel orders --emitter billing --wait
+  break it again:        curl -X POST %[1]s/break`, d.url())
+}
+
+// Channels returns the specs by name. Billing makes no scheduled replays, which would do the user's part.
+func (d *Demo) Channels() map[string]json.RawMessage {
+	return map[string]json.RawMessage{
+		"orders": fmt.Appendf(nil, `{"name": "orders", "semantics": "at-least-once", "order": "none", "emitters": [
+			{"name": "billing", "kind": "webhook", "webhook": {"url": "%s/billing"}, "dead_letter": {"max_retries": 0}},
+			{"name": "crm", "kind": "webhook", "webhook": {"url": "%[1]s/crm"}}]}`, d.url()),
+		"shipments": fmt.Appendf(nil, `{"name": "shipments", "semantics": "at-least-once", "order": "key", "key_from": ["/order"], "emitters": [
+			{"name": "tracking", "kind": "webhook", "webhook": {"url": "%s/tracking"}}]}`, d.url()),
+	}
+}
+
+// Run receives webhooks and sends events until ctx ends. The channels must exist. It goes on after a failed send, because
+// users stop nodes and delete channels to see what happens. It reports the first failure of a series to complain.
+func (d *Demo) Run(ctx context.Context, c *client.Client, complain func(error)) {
+	server := &http.Server{Handler: &d.receiver, ReadTimeout: 10 * time.Second}
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer server.Close()
+	serving.Go(func() { _ = server.Serve(d.listener) }) // if it fails, the emitters say so
+	run, failing := time.Now().Unix(), false
+	for n := 1; n <= firstOrders || loop.Sleep(ctx, orderEvery); n++ {
+		err := sendOrder(ctx, c, run, n)
+		if err != nil && !failing && ctx.Err() == nil {
+			complain(err)
+		}
+		failing = err != nil
+	}
+}
+
+// sendOrder sends the events of order n. The run keeps their ids apart from those of an earlier start.
+func sendOrder(ctx context.Context, c *client.Client, run int64, n int) (failed error) {
+	send := func(channel, eventType string) {
+		body := fmt.Appendf(nil, `{"specversion":"1.0","id":"%s-%d-%d","source":"/shop","type":%[1]q,"time":%[4]q,`+
+			`"data":{"order":%[3]d,"customer":"c-%[5]d","amount":%[6]d,"currency":"EUR"}}`,
+			eventType, run, 1000+n, time.Now().UTC().Format(time.RFC3339), 100+n%37, 5+rand.IntN(200))
+		if _, err := c.Send(ctx, channel, body, "application/cloudevents+json", client.SendOptions{}); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("send to %s: %w", channel, err))
+		}
+	}
+	send("orders", "order.created")
+	if n%2 == 0 {
+		send("shipments", "shipment.sent")
+	}
+	if n%6 == 0 {
+		send("orders", refund)
+	}
+	return failed
+}

@@ -1,0 +1,32 @@
+package demo
+
+import (
+	"fmt"
+	"net/http"
+	"sync/atomic"
+)
+
+const refund = "order.refunded"
+
+// Receiver takes every webhook, but /billing refuses refunds until a POST to /mend, and again after one to /break. It is
+// safe for concurrent use.
+type Receiver struct{ mended atomic.Bool }
+
+// ServeHTTP reads no body.
+func (r *Receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+	switch path := q.URL.Path; {
+	case q.Method != http.MethodPost:
+		w.Header().Set("Allow", http.MethodPost)
+		http.Error(w, "use POST, as in: curl -X POST http://"+q.Host+"/mend", http.StatusMethodNotAllowed)
+	case path == "/mend":
+		r.mended.Store(true)
+		fmt.Fprintln(w, "billing now takes refunds; next: penstock dlq replay --channel orders --emitter billing --wait")
+	case path == "/break":
+		r.mended.Store(false)
+		fmt.Fprintln(w, "billing refuses refunds again")
+	case path == "/billing" && q.Header.Get("Ce-Type") == refund && !r.mended.Load():
+		http.Error(w, "refunds are not enabled for this account", http.StatusUnprocessableEntity)
+	case path != "/billing" && path != "/crm" && path != "/tracking":
+		http.NotFound(w, q)
+	}
+}
