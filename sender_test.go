@@ -32,7 +32,7 @@ func isPluginClient(x ast.Expr) bool {
 	return strings.HasPrefix(types.ExprString(x), "pluginv1.NewSinkClient(")
 }
 
-// A third sender would need a third order of keys and a third budget.
+// A third sender would need a third order of keys and a third budget. A trial sends no event of the log.
 func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
 	var askers []string
 	for _, s := range sources(t) {
@@ -40,5 +40,5 @@ func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
 			askers = append(askers, s.path)
 		}
 	}
-	require.Equal(t, []string{"emit/attempt.go", "emit/replay.go", "emit/stuck.go"}, askers)
+	require.Equal(t, []string{"emit/attempt.go", "emit/replay.go", "emit/stuck.go", "emit/trial.go"}, askers)
 }

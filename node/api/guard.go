@@ -85,6 +85,7 @@ var (
 		"detail": onOff, "discard": onOff, "dry_run": onOff, "force": onOff, "open": onOff, "stale": onOff,
 		"last":  {"15m", "1h", "24h", "7d", ""},
 		"order": {"newest", "oldest", ""}, "state": {"dead", "poison", "parked", "retrying", ""},
+		"result": {"success", "failure", "rejected", "timeout", "unknown", ""},
 	}
 )
 

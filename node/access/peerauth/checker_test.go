@@ -79,21 +79,23 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		senders := l.admitted(cluster.MethodPropose, []byte{byte(kind), 1})
 		got[senders] = append(got[senders], kind.String())
 	}
-	for _, method := range []string{cluster.MethodMember, "dlq.replay", "dlq.attempts", "emitter.inspect", "cluster.log-read", "cluster.snapshot-read", "unlisted"} {
+	for _, method := range []string{cluster.MethodMember, "dlq.replay", "dlq.attempts", "emitter.inspect", "cluster.log-read", "cluster.snapshot-read", "unlisted",
+		"node.report", "node.history", "emitter.retry", "emitter.test"} {
 		senders := l.admitted(method, nil)
 		got[senders] = append(got[senders], method)
 	}
 	require.Equal(t, map[string][]string{
 		"":                      {"unlisted"},
 		"producer":              {"batch"},
-		"viewer operator admin": {"dlq.attempts", "emitter.inspect"},
-		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "dlq.replay"},
+		"viewer operator admin": {"node.history"},
+		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
-		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "removed-nodes", "source-gap", "cluster.log-read", "cluster.snapshot-read"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "removed-nodes", "source-gap", "cluster.log-read", "cluster.snapshot-read", "node.report"},
 		"admin node":            {"assign", "handover"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
 		"operator admin node":   {"audit-intent", "dedup-bound"},
 
+		"viewer operator admin node":                  {"dlq.attempts", "emitter.inspect"},
 		"operator admin node outsider outsider+admin": {"audit-outcome"},
 	}, got)
 	require.NoError(t, l.send("outsider", "cluster.report", nil))
