@@ -25,13 +25,19 @@ const trialSpec = `channels:
       - {name: clicks, kind: stdout, types: [block_actions], filter: data.n == 1}
 `
 
-// trialLines runs "channel test", and returns the rows of its table with single spaces.
+// trialLines runs "channel test", and returns the rows of its table with single spaces. It checks that only
+// poison and refusals fail the command.
 func trialLines(t *testing.T, f *fake, stdin string, args ...string) (lines []string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "channels.yaml")
 	require.NoError(t, os.WriteFile(file, []byte(trialSpec), 0o600))
 	code, stdout, stderr := cli(t, f, stdin, append([]string{"channel", "test", "-f", file}, args...)...)
-	require.Zero(t, code, stderr)
+	if strings.Contains(stdout, "poison") || strings.Contains(stdout, "refused") {
+		require.Equal(t, exitFailed, code)
+		require.Contains(t, stderr, "events would be poison or refused")
+	} else {
+		require.Zero(t, code, stderr)
+	}
 	for line := range strings.Lines(stdout) {
 		lines = append(lines, strings.Join(strings.Fields(line), " "))
 	}

@@ -26,6 +26,9 @@ type fake struct {
 	answers  map[string]string // "METHOD /path" to a body; one that starts with a number is a problem of that status
 }
 
+// unreachable refuses connections.
+var unreachable = &httptest.Server{URL: "http://127.0.0.1:1"}
+
 func newFake(t *testing.T, answers map[string]string) *fake {
 	t.Helper()
 	f := &fake{answers: answers}
@@ -33,6 +36,9 @@ func newFake(t *testing.T, answers map[string]string) *fake {
 		body, _ := io.ReadAll(r.Body)
 		f.requests = append(f.requests, strings.TrimSpace(r.Method+" "+r.URL.String()+" "+string(body)))
 		answer, ok := f.answers[r.Method+" "+r.URL.Path]
+		if ok && r.URL.Path == "/v1/dlq" && r.URL.Query().Get("state") == "parked" {
+			answer = `{"dead_letters":[]}`
+		}
 		if !ok {
 			answer = "404 not-found nothing here"
 		}
@@ -132,14 +138,20 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, "nonsense", `unknown command "nonsense"`},
 		{exitUsage, "channel nonsense", `unknown command "nonsense" for "penstock channel"`},
 		{exitUsage, "completion foo", `unknown command "foo" for "penstock completion"`},
-		{exitUsage, "completion bash x", `unknown command "x"`},
+		{exitUsage, "completion bash x", "got 1 argument;"},
 		{exitUsage, "dlq list --state foo", "want dead, poison, parked or retrying"},
 		{exitUsage, "tail c -n -1", "0 means no limit"},
 		{exitUsage, "ledger a b", "usage: penstock ledger [CHANNEL]"},
 		{exitUsage, "ledger --nonsense", "unknown flag"},
 		{exitUsage, "ledger --output xml", "want table, wide or json"},
-		{exitUsage, "tail", "accepts 1 arg"},
+		{exitUsage, "tail", "penstock: got 0 arguments; usage: penstock tail CHANNEL"},
 		{exitUsage, "tail c --from x", "INDEX"},
+		{exitUsage, "status --check=fatal", "want warning or critical"},
+		{exitUsage, "emitter show orders", "want CHANNEL/EMITTER"},
+		{exitUsage, "dlq discard --reason r", "needs ids, or --channel"},
+		{exitUsage, "dlq discard id --type t --reason r", "ids go only with"},
+		{exitUsage, "dlq replay --channel c --to e", "--to needs"},
+		{exitUsage, "token list", "--file is required"},
 		{exitUsage, "channel apply", "-f FILE"},
 		{exitUsage, "send c --close", "--source"},
 		{exitUsage, "send c --batch-bytes 7", "with a unit"},
@@ -252,7 +264,7 @@ func TestTailPrintsEventsInOrder(t *testing.T) {
 	require.Equal(t, page, out, "as the node gave it, byte for byte")
 	code, out, errs = cli(t, f, "", "tail", "c")
 	require.Zero(t, code, errs)
-	require.Equal(t, "5.0         t  /s  e0  {\"a\": 0}\n5.1         t  /s  e1  {\"a\": 1}\n", out)
+	require.Equal(t, "5.0         -                     t  /s  e0  {\"a\": 0}\n5.1         -                     t  /s  e1  {\"a\": 1}\n", out)
 	code, out, _ = cli(t, f, "", "tail", "c", "-f", "-n", "1")
 	require.Zero(t, code)
 	require.Equal(t, 1, strings.Count(out, "\n"))
@@ -276,7 +288,7 @@ func TestTablesHoldNoControlCharacters(t *testing.T) {
 	})
 	code, out, errs = cli(t, f, "", "tail", "c")
 	require.Zero(t, code, errs)
-	require.Equal(t, "5.0         t  /s  e  a\uFFFD]0;b\uFFFD\n5.1         t  /s  e  \"\uFFFD2J\"\n", out)
+	require.Equal(t, "5.0         -                     t  /s  e  a\uFFFD]0;b\uFFFD\n5.1         -                     t  /s  e  \"\uFFFD2J\"\n", out)
 }
 
 func TestExplainReportsAnIncompleteSearch(t *testing.T) {

@@ -86,7 +86,7 @@ func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason
 			moved = time.Now()
 		}
 		settled := r.judge(before.Emitter, now)
-		if settled || r.Result == retryFails && time.Since(moved) >= retrySettles {
+		if settled || r.Result == retryFails && now.InFlight == 0 && time.Since(moved) >= retrySettles {
 			break
 		}
 		bar.show(0, 0, fmt.Sprintf("watching %s/%s: %s delivered, %s pending", channel, name, words.Number(r.Delivered), words.Number(now.Ledger.Pending)))

@@ -28,9 +28,9 @@ func TestTablesFit120Columns(t *testing.T) {
 			"emitters":[{"emitter":%q,"accepted":123456789012,"delivered":123456789012,"balanced":true}]}`, long),
 	})
 	for verb, kept := range map[string]string{
-		"dlq list": "\n" + id + " ", "audit": "5h ago", "status": "penstock-0", "ledger c": "123456789012", "job list": id, "job show j": id,
+		"dlq list": "\n" + id + " ", "audit": "5h ago", "cluster status": "penstock-0", "ledger c": "123456789012", "job list": id, "job show j": id,
 	} {
-		code, out, errs := cli(t, f, "", strings.Fields(verb)...)
+		code, out, errs := onScreen(t.Context(), f, "", nil, strings.Fields(verb)...)
 		require.Zero(t, code, errs)
 		require.Contains(t, out, kept)
 		for line := range strings.SplitSeq(out, "\n") {

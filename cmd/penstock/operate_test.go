@@ -64,10 +64,13 @@ func TestExportCoversAllNodes(t *testing.T) {
 }
 
 func TestDeadLettersOfAnUnknownChannel(t *testing.T) {
-	f := newFake(t, map[string]string{"GET /v1/dlq": `{"dead_letters":[]}`, "GET /v1/channels/orders": `{"name":"orders"}`, "GET /v1/channels/typo": "404 no-such-channel x"})
+	f := newFake(t, map[string]string{"GET /v1/dlq": `{"dead_letters":[]}`, "GET /v1/channels/orders/ledger": `{}`, "GET /v1/channels/typo/ledger": "404 no-such-channel x"})
 	code, _, errs := cli(t, f, "", "dlq", "list", "--channel", "orders")
 	require.Zero(t, code, errs)
 	code, _, errs = cli(t, f, "", "dlq", "list", "--channel", "typo")
 	require.Equal(t, 1, code)
 	require.Contains(t, errs, "no-such-channel")
+	code, _, errs = cli(t, f, "", "dlq", "list", "--channel", "orders", "--emitter", "typo")
+	require.Equal(t, 1, code)
+	require.Contains(t, errs, `has no emitter "typo"`)
 }

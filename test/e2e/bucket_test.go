@@ -83,6 +83,7 @@ func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
 	require.Contains(t, answer, `"committed":"no"`)
 	_, err := newClient(t, b.http, a.http).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err, "the client goes on to the holder")
+	g.awaitOutput(`\nn1 +holder +ready.*\nn2 +standby +ready`, "status")
 
 	w := startWriters(t, "orders", g.addresses(), 4, 10)
 	defer w.halt()

@@ -85,7 +85,7 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	waitRow(t, o.client(), "healthy", func(r apitype.LedgerRow) bool { return r.Pending == 0 })
 	require.InDelta(t, 15.0/24, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
 	shown, _ := o.run(0, "", "channel", "show", "orders")
-	require.Regexp(t, `backlog of dead +15\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
+	require.Regexp(t, `backlog of dead +1[56] MiB +24 MiB +\d+ \w+ +the oldest events become dead letters`, shown)
 
 	o.sendUntil("the channel has its share of the log", func(status int) bool { return status == 429 })
 	require.InDelta(t, 16*32, o.acked, 32, "half of a log of 32 segments")

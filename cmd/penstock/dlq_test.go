@@ -1,0 +1,224 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+)
+
+const troubledLedger = `{"channel":"c","balanced":true,"emitters":[{"emitter":"a","accepted":3,"dead":3,"balanced":true},
+	{"emitter":"well","balanced":true},{"emitter":"b","accepted":9,"pending":9,"parked":7,"balanced":true}]}`
+
+func TestDLQShowsCausesOnceTheNodeHasReadThem(t *testing.T) {
+	var asked atomic.Int64
+	f := serving(t, func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) == 1 {
+			fmt.Fprint(w, `{"groups":[],"complete":false}`)
+			return
+		}
+		fmt.Fprint(w, `{"complete":true,"events":1250,"groups":[
+			{"channel":"c","emitter":"a","state":"dead","type":"order.refunded","fingerprint":"f1","events":1200,"reason":"422 No","response":"no currency"},
+			{"channel":"c","emitter":"b","state":"parked","fingerprint":"f2","events":47},
+			{"channel":"c","emitter":"a","state":"poison","type":"x; rm -r ~","fingerprint":"f3","events":3}]}`)
+	})
+	code, out, errs := cli(t, f, "", "dlq")
+	require.Zero(t, code, errs)
+	for _, want := range []string{
+		"dead: c/a, 1,200 events of order.refunded\n  422 No “no currency”\n",
+		" penstock dlq replay --channel c --emitter a --type order.refunded --fingerprint f1 --wait\n",
+		" penstock emitter retry c/b\n",
+		" penstock dlq replay --channel c --emitter a --fingerprint f3 --state poison --force --wait\n", // without the hostile type
+	} {
+		require.Contains(t, out, want)
+	}
+
+	shorten(t, &patience, 0)
+	code, _, errs = cli(t, newFake(t, map[string]string{"GET /v1/dlq/groups": `{"complete":false}`}), "", "dlq")
+	require.Zero(t, code)
+	require.Contains(t, errs, "still reading")
+}
+
+func TestEveryVerbOfDLQPassesTheWholeSelector(t *testing.T) {
+	for _, verb := range []string{"", "list", "export", "replay", "discard --dry-run"} {
+		f := newFake(t, nil)
+		cli(t, f, "", strings.Fields("dlq "+verb+" --channel v1 --emitter v2 --state dead --type v3 --error v4 --fingerprint v5 --since v6 --until v7")...)
+		require.NotEmpty(t, f.requests, verb)
+		for name, value := range map[string]string{
+			"channel": "v1", "emitter": "v2", "state": "dead", "type": "v3", "error": "v4", "fingerprint": "v5", "since": "v6", "until": "v7",
+		} {
+			require.Regexp(t, name+`(=|":")`+value, f.requests[0], verb)
+		}
+	}
+}
+
+func TestListAndLedgerShowParkedEventsByDefault(t *testing.T) {
+	long := strings.Repeat("because ", 30) + "so"
+	f := serving(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case strings.HasSuffix(r.URL.Path, "/ledger"):
+			fmt.Fprint(w, troubledLedger)
+		case r.URL.Query().Get("state") == "parked":
+			fmt.Fprint(w, `{"dead_letters":[{"id":"p1","state":"parked"}]}`)
+		default:
+			fmt.Fprintf(w, `{"dead_letters":[{"id":"d1","state":"dead","event_type":"order.refunded","reason":%q},{"id":"d2"}]}`, long)
+		}
+	})
+	code, out, errs := cli(t, f, "", "dlq", "list", "--limit", "1")
+	require.Zero(t, code, errs)
+	require.Regexp(t, `\nd1 .* order.refunded +`+long+`\np1 .* parked`, out)
+	require.Contains(t, errs, "cuts the list")
+
+	var lists map[string][]struct{ ID string }
+	_, out, _ = cli(t, f, "", "dlq", "list", "-o", "json")
+	require.NoError(t, json.Unmarshal([]byte(out), &lists))
+	require.Equal(t, map[string][]struct{ ID string }{"dead_letters": {{"d1"}, {"d2"}}, "parked": {{"p1"}}}, lists)
+
+	_, out, errs = cli(t, f, "", "ledger", "c")
+	require.Regexp(t, `(?s)PENDING +PARKED.* 9 +7 +yes`, out)
+	require.Contains(t, errs, "c/b: parked events block their keys")
+}
+
+func TestShowPrintsADeadLetterAsText(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/dlq/d": `{"id":"d","event_type":"order.refunded","class":"permanent","status":422,"reason":"422 Unprocessable Entity",
+			"failures":[{"at":"2025-01-02T03:04:05Z","response":"no currency"}]}`,
+		"GET /v1/dlq/r": `{"id":"r","state":"replayed","resolved_at":"2025-01-02T03:04:05Z"}`,
+	})
+	_, out, _ := cli(t, f, "", "dlq", "show", "d")
+	require.Regexp(t, `(?s)type: +order.refunded\nreason: +422 Unprocessable Entity \(permanent\)\n.*answer: +"no currency"`, out)
+	_, out, _ = cli(t, f, "", "dlq", "show", "r")
+	require.Regexp(t, `(?s)state: +replayed.*resolved: +2025`, out)
+}
+
+// byID answers every id with a status, but the id bad with "failed".
+func byID(t *testing.T, status, bad string) (f *fake, requests chan []string) {
+	requests = make(chan []string, 10)
+	return serving(t, func(w http.ResponseWriter, r *http.Request) {
+		var in apitype.ActRequest
+		_ = json.NewDecoder(r.Body).Decode(&in)
+		requests <- in.IDs
+		out := apitype.ActResult{Counts: map[string]int{}}
+		for _, id := range in.IDs {
+			s := apitype.ActStatus{ID: id, Status: status}
+			if id == bad {
+				s.Status = "failed"
+			}
+			out.Counts[s.Status]++
+			out.Results = append(out.Results, s)
+		}
+		_ = json.NewEncoder(w).Encode(out)
+	}), requests
+}
+
+func TestManyIDsGoInOrderFiftyAtATime(t *testing.T) {
+	var ids []string
+	for i := range 120 {
+		ids = append(ids, strconv.Itoa(i))
+	}
+	for verb, status := range map[string]string{"replay": "delivered", "discard": "discarded"} {
+		f, requests := byID(t, status, "")
+		code, out, errs := cli(t, f, "", append([]string{"dlq", verb, "--reason", "r"}, ids...)...)
+		require.Zero(t, code, errs)
+		require.Equal(t, 120, strings.Count(out, status))
+		require.Len(t, requests, 3)
+		require.Equal(t, slices.Collect(slices.Chunk(ids, 50)), [][]string{<-requests, <-requests, <-requests})
+	}
+
+	f, requests := byID(t, "delivered", "7")
+	code, out, _ := cli(t, f, "", append([]string{"dlq", "replay"}, ids...)...)
+	require.Equal(t, exitFailed, code)
+	require.Len(t, requests, 1, "a later request could overtake the failed event of a key")
+	require.Equal(t, 70, strings.Count(out, "not sent"))
+}
+
+func TestReplayOfAChannelEndsWithWhatItLeftOut(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/channels/c/ledger": troubledLedger, "POST /v1/jobs": `{"id":"j","warnings":["this leaves out 7 parked events"]}`,
+		"GET /v1/jobs/j": `{"id":"j","state":"done","ended_at":"t"}`,
+	})
+	var both strings.Builder
+	a := &app{stdout: &both, stderr: &both}
+	require.Zero(t, a.run(t.Context(), []string{"dlq", "replay", "--channel", "c", "--wait", "--addr", f.URL}), both.String())
+	require.Regexp(t, `(?s)== c/a\n.*== c/b\n.*TOTAL.*\nwarning: c/b: this leaves out 7 parked events\n$`, both.String())
+	require.NotContains(t, strings.Join(f.requests, "\n"), "well")
+
+	_, out, _ := cli(t, f, "", "dlq", "replay", "--channel", "c", "--emitter", "b", "--wait", "-o", "json")
+	var j apitype.Job
+	require.NoError(t, json.Unmarshal([]byte(out), &j))
+	require.Equal(t, apitype.Job{ID: "j", State: "done", EndedAt: "t", Warnings: []string{"this leaves out 7 parked events"}}, j)
+}
+
+func TestReplayOfParkedEventsRetriesTheEmitter(t *testing.T) {
+	parked := strings.Fields("dlq replay --channel orders --emitter crm --state parked")
+	code, out, errs := cli(t, retrying(t, mended), "", parked...)
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "delivers again")
+	code, _, _ = cli(t, nil, "", append(parked, "--type", "t")...)
+	require.Equal(t, exitUsage, code, "a retry would ignore the type")
+}
+
+// discarding has 30 selected events at each emitter, and discards 20 in one request.
+func discarding(t *testing.T) (f *fake, real chan apitype.DiscardRequest) {
+	real = make(chan apitype.DiscardRequest, 10)
+	return serving(t, func(w http.ResponseWriter, r *http.Request) {
+		var in apitype.DiscardRequest
+		_ = json.NewDecoder(r.Body).Decode(&in)
+		switch {
+		case r.Method == http.MethodGet:
+			fmt.Fprint(w, troubledLedger)
+		case in.DryRun:
+			fmt.Fprintf(w, `{"selected":30,"until":"time of %s"}`, in.Emitter)
+		case len(real)%2 == 0:
+			real <- in
+			fmt.Fprint(w, `{"discarded":20,"remaining":10,"until":"later"}`)
+		default:
+			real <- in
+			fmt.Fprint(w, `{"discarded":10}`)
+		}
+	}), real
+}
+
+func TestDiscardTouchesOnlyWhatItHasCountedAndConfirmed(t *testing.T) {
+	f, real := discarding(t)
+	discard := strings.Fields("dlq discard --channel c --reason r")
+	code, _, _ := cli(t, f, "", "dlq", "discard", "--channel", "c", "--yes")
+	require.Equal(t, exitUsage, code, "it needs a reason")
+	code, _, errs := cli(t, f, "y\n", discard...)
+	require.Equal(t, exitUsage, code)
+	require.Contains(t, errs, "60 events for good; without a terminal, confirm that with --yes")
+	code, _, _ = onScreen(t.Context(), f, "\n", nil, discard...)
+	require.Equal(t, exitFailed, code)
+	code, _, _ = cli(t, f, "", append(discard, "--dry-run", "--yes")...)
+	require.Zero(t, code)
+	require.Empty(t, real)
+
+	code, out, errs := onScreen(t.Context(), f, "y\n", nil, discard...)
+	require.Zero(t, code, errs)
+	require.Regexp(t, `Discard 60 events for good\?.*░+ +0% discarded`, errs)
+	require.Regexp(t, `c/a +30 +30 +0\nc/b +30 +30 +0`, out)
+	require.Len(t, real, 4)
+	for _, emitter := range []string{"a", "a", "b", "b"} {
+		require.Equal(t, apitype.Selector{Channel: "c", Emitter: emitter, Until: "time of " + emitter}, (<-real).Selector)
+	}
+
+	code, _, errs = cli(t, f, "", append(discard, "--yes")...)
+	require.Zero(t, code)
+	require.Empty(t, errs, "a pipe gets no question and no bar")
+	require.Len(t, real, 4)
+}
+
+func TestADiscardWithoutProgressEnds(t *testing.T) {
+	f := newFake(t, map[string]string{"POST /v1/dlq/discard/selected": `{"selected":5,"remaining":5,"until":"T"}`})
+	code, _, errs := cli(t, f, "", strings.Fields("dlq discard --channel c --emitter e --reason r --yes")...)
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, errs, "no progress (to go on, repeat the command with --emitter e --until T)")
+}

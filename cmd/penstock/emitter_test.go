@@ -1,0 +1,92 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestEmitterListAndShowNameTheCause(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/emitters":            `{"emitters":[{` + downEmitter + `}],"silent":["n3"]}`,
+		"GET /v1/emitters/orders/crm": `{` + downEmitter + `,"findings":[` + downFinding + `]}`,
+	})
+	code, out, errs := cli(t, f, "", "emitter", "list", "orders")
+	require.Zero(t, code, errs)
+	require.Regexp(t, `orders/crm +down .* 2,400 .* connection refused`, out)
+	require.Contains(t, errs, "no answer from n3")
+	require.Equal(t, []string{"GET /v1/emitters?channel=orders"}, f.requests)
+
+	code, out, errs = cli(t, f, "", "emitter", "show", "orders/crm")
+	require.Zero(t, code, errs)
+	require.Regexp(t, `(?s)error: +connection refused \(transient\).*penstock emitter retry orders/crm`, out)
+}
+
+func TestEmitterTestFailsWithTheAnswer(t *testing.T) {
+	const route = "POST /v1/emitters/orders/crm/test"
+	f := newFake(t, map[string]string{route: `{"ok":false,"detail":"401 Unauthorized","response":"bad signature"}`})
+	code, out, _ := cli(t, f, "", "emitter", "test", "orders/crm")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, out, "bad signature")
+	f.answers[route] = `{"ok":true}`
+	code, out, _ = cli(t, f, "", "emitter", "test", "orders/crm")
+	require.Zero(t, code)
+	require.Contains(t, out, "passed")
+}
+
+// retrying is a node whose emitter is down, and has the fields of after once it was retried.
+func retrying(t *testing.T, after string) *fake {
+	var retried atomic.Bool
+	return serving(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case strings.HasSuffix(r.URL.Path, "/retry"):
+			retried.Store(true)
+			fmt.Fprint(w, `{"probe":true}`)
+		case retried.Load():
+			fmt.Fprint(w, `{`+downEmitter+after+`}`)
+		default:
+			fmt.Fprint(w, `{`+downEmitter+`}`)
+		}
+	})
+}
+
+const mended = `,"state":"ok","ledger":{"delivered":2400,"pending":0}`
+
+func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
+	shorten(t, &retrySettles, 0)
+	for _, c := range []struct {
+		after, wait, says string
+		code              int
+	}{
+		{mended, "1h", "delivers again\nSince the retry: 2,400 delivered", exitOK},
+		{`,"last_failure":{"at":"2025-01-02T03:05:00Z","error":"503 Service Unavailable"}`, "1h", "has failed again\n503", exitFailed},
+		{"", "1ms", "has no result yet", exitUnknown},
+		{"", "0", "tries again now", exitOK},
+	} {
+		code, out, errs := cli(t, retrying(t, c.after), "", "emitter", "retry", "orders/crm", "--wait", c.wait)
+		require.Equal(t, c.code, code, errs)
+		require.Contains(t, out, c.says)
+	}
+}
+
+func TestPauseTakesAWholeChannel(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/channels/c/ledger":   `{"emitters":[{"emitter":"a"},{"emitter":"gone","removed":true},{"emitter":"b"}]}`,
+		"POST /v1/emitters/c/a/pause": `{}`, "POST /v1/emitters/c/b/pause": `{}`, "POST /v1/emitters/c/a/resume": `{}`,
+	})
+	code, out, errs := cli(t, f, "", "emitter", "pause", "c", "-o", "json")
+	require.Zero(t, code, errs)
+	require.JSONEq(t, `{"channel":"c","emitters":["a","b"],"paused":true}`, out)
+
+	code, out, errs = cli(t, f, "", "emitter", "resume", "c")
+	require.Equal(t, exitFailed, code)
+	require.Equal(t, "resume  c/a  done\n", out)
+	require.Contains(t, errs, "resume c/b: ")
+
+	code, _, _ = cli(t, f, "", "emitter", "pause", "c/")
+	require.Equal(t, exitUsage, code, "an empty variable in a script must not pause all")
+}
