@@ -2978,6 +2978,8 @@ components:
         retry_after_seconds:
           format: int64
           type: integer
+        standby:
+          type: string
         status:
           format: int64
           type: integer
