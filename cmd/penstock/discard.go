@@ -119,7 +119,7 @@ func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.Di
 	var done uint64
 	for i := range parts {
 		d := &parts[i]
-		r.Emitter, r.Until = d.Emitter, d.Until
+		r.Emitter, r.Until, r.AtMost = d.Emitter, d.Until, d.Selected
 		for d.Remaining = d.Selected; d.Remaining > 0; {
 			bar.show(done, total, "discarded "+words.Number(done)+" of "+words.Count(total, "event"))
 			step, err := scanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })

@@ -138,7 +138,7 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterParked, words.Count(e.ParkedKeys, "order key") + " parked", since
 	case failing && (s.Limited > 0 || s.Pace > 0) && s.LastFailure.Status < 500:
 		return apitype.EmitterSlowed, "the destination limits the rate", since
-	case failing && (s.Retrying > 0 || s.OutOfRoom || failedLately && e.loses()), failedLately && e.Ledger.Dead+e.Ledger.Poison > 0 && e.Recent.Failed > 0:
+	case failing && (s.Retrying > 0 || s.OutOfRoom || failedLately && e.loses()), failedLately && e.Ledger.Dead+e.Ledger.Poison > 0:
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
 	}
 	return apitype.EmitterOK, "", since

@@ -113,9 +113,13 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 	}
 	spare := reachable - (voters/2 + 1)
 	if v.cluster.Leader == "" || spare < 0 && voters > 0 {
+		cause := fmt.Sprintf("It reaches %d of %s", reachable, words.Count(voters, "voter"))
+		if voters == 0 {
+			cause = "It belongs to no cluster yet"
+		}
 		all = append(all, noLeader.of(apitype.Critical, apitype.Finding{
 			Title: v.deps.Name + " knows no leader", Node: v.deps.Name, Command: "penstock cluster status",
-			Cause:       cmp.Or(v.cluster.MajorityLost, fmt.Sprintf("It reaches %d of %s", reachable, words.Count(voters, "voter"))),
+			Cause:       cmp.Or(v.cluster.MajorityLost, cause),
 			Consequence: "It accepts no events, and its counts may be old. Acknowledged events are safe.",
 			Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other.",
 		}))
@@ -211,6 +215,8 @@ func summary(nodes []apitype.Node, t apitype.Totals) string {
 	}
 	text := fmt.Sprintf("%d of %d nodes are ready", ready, len(nodes))
 	switch {
+	case len(nodes) == 1 && !nodes[0].Voter:
+		text = nodes[0].ID + " knows no other node yet"
 	case len(nodes) == 1:
 		text = nodes[0].ID + " is the only node"
 	case ready == len(nodes):
