@@ -20,6 +20,7 @@ import (
 	"penstock/internal/filter"
 	"penstock/internal/spec"
 	"penstock/internal/specfile"
+	"penstock/internal/words"
 )
 
 func (a *app) channelCommand() *cobra.Command {
@@ -253,7 +254,7 @@ unless the URL of that emitter changes.`,
 				row(w, "CHANNEL", "INDEX", "VERSION", "ACCEPTED")
 				row(w, ch.Name, ch.Index, ch.Version, ch.Accepted)
 				fmt.Fprintln(w)
-				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, mib(ch.Dedup.Bytes)))
+				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, words.Bytes(ch.Dedup.Bytes)))
 				row(w, "dedup window:", windowText(ch.Dedup))
 				for _, name := range slices.Sorted(maps.Keys(ch.RepeatWindows)) {
 					row(w, "repeat window:", fmt.Sprintf("%s must remember ids for at least %s", name, ch.RepeatWindows[name]))
@@ -264,8 +265,9 @@ unless the URL of that emitter changes.`,
 					fmt.Fprintln(w)
 				}
 				outageTable(w, ch.Outage)
-				indented, _ := json.MarshalIndent(ch.Spec, "", "  ")
-				fmt.Fprintln(w, string(indented))
+				if err := writeChannelFile(w, ch.Spec); err != nil {
+					a.talk("penstock: %v", err)
+				}
 			})
 		},
 	}
