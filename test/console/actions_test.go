@@ -83,7 +83,7 @@ func (s *story) emitter(t *testing.T) {
 	b.click("#actions", "Try now")
 	b.comesToShow("github / ci is working")
 	b.click("#actions", "Pause")
-	b.shows("github / ci is paused")
+	b.comesToShow("github / ci is paused")
 	b.click("#actions", "Resume")
 	b.shows("Resumed github / ci")
 	b.confirm("#actions", "Drain…", "Drain this emitter")
@@ -91,8 +91,8 @@ func (s *story) emitter(t *testing.T) {
 	b.open(s.home + "audit?action=channel.put&target=github")
 	b.shows("a reason from the browser", "ada")
 
-	s.shippingRefuses.Store(false)
 	b.open(s.home)
+	s.shippingRefuses.Store(false)
 	b.click("#findings", "Try now")
 	b.shows("payments / shipping tries again now")
 	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })

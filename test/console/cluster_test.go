@@ -84,9 +84,13 @@ func startCluster(t *testing.T) *cluster {
 oidc:
   - {match: {groups: on-call}, allow: [operator]}
 `, sha256.Sum256([]byte(rootToken)), sha256.Sum256([]byte(viewerToken))))
+	for _, timer := range []string{"HEARTBEAT", "ELECTION", "LEASE"} { // a busy browser must not cause an election
+		t.Setenv("PENSTOCK_CLUSTER_"+timer, "2s")
+	}
 	self, err := os.Executable()
 	require.NoError(t, err)
 	more := fmt.Sprintf(`wal: {segment_bytes: 4MiB}
+dead_letter: {scan: 1h} # a scheduled replay would change the counts
 plugins: {executables: ["bank=%s"]}
 auth: {tokens: "${file:%s}", issuer: %q, issuer_ca: %q, audience: %s, name_claim: email}
 console: {url: "http://%s%s/console", client_secret: "${file:%s}"}

@@ -2,20 +2,14 @@ package console
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
-	"image"
-	"image/color"
-	"image/draw"
 	"image/png"
-	"maps"
 	"math"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"testing"
 	"time"
 
@@ -113,7 +107,7 @@ func (b *browser) shoot(home, state string, pages [][2]string) {
 			require.NoError(b.t, err)
 			save(b.t, "../../bin/screenshots/"+name+".png", picture)
 			if published[name] != "" {
-				save(b.t, "../../docs/images/"+published[name]+".png", withFewColours(b.t, picture))
+				save(b.t, "../../docs/images/"+published[name]+".png", compressed(b.t, picture))
 			}
 		}
 	}
@@ -124,20 +118,11 @@ func save(t *testing.T, path string, content []byte) {
 	require.NoError(t, os.WriteFile(path, content, 0o644))
 }
 
-// withFewColours keeps the 256 most frequent colours, which makes the file much smaller.
-func withFewColours(t *testing.T, picture []byte) []byte {
-	full, err := png.Decode(bytes.NewReader(picture))
+// compressed returns a smaller file of the same picture.
+func compressed(t *testing.T, picture []byte) []byte {
+	decoded, err := png.Decode(bytes.NewReader(picture))
 	require.NoError(t, err)
-	counts := map[color.Color]int{}
-	for y := range full.Bounds().Dy() {
-		for x := range full.Bounds().Dx() {
-			counts[full.At(x, y)]++
-		}
-	}
-	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
-	small := image.NewPaletted(full.Bounds(), colours[:min(len(colours), 256)])
-	draw.Draw(small, small.Rect, full, image.Point{}, draw.Src)
 	var out bytes.Buffer
-	require.NoError(t, (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&out, small))
+	require.NoError(t, (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&out, decoded))
 	return out.Bytes()
 }

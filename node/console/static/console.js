@@ -15,7 +15,7 @@ addEventListener("keydown", (event) => {
 
 // On a phone the sections scroll sideways.
 const section = document.querySelector("nav [aria-current]");
-if (section) section.parentNode.scrollLeft = section.offsetLeft - 120;
+if (section) section.parentNode.scrollLeft = section.offsetLeft - 150;
 
 // held reports whether a person is using the part: new content would take it away from under their hands.
 function held(part) {
