@@ -144,7 +144,8 @@ var arrows = []arrow{
 
 // testsMay lists further imports for the tests of a folder, where a stand-in would prove nothing.
 var testsMay = map[string][]string{
-	"cluster": {"wal"}, // repair needs real damage in the real log
+	"cluster": {"wal"},    // repair needs real damage in the real log
+	"node":    {"client"}, // the console is tested against the real API
 }
 
 // testKits may be imported by tests and test programs in any folder, and by nothing else.
