@@ -154,6 +154,30 @@ func TestOtherSitesCannotUseTheConsoleOfAnOpenNode(t *testing.T) {
 	})
 }
 
+func TestALinkFromAnotherSiteRunsNoSearchAndNamesNoForeignChannel(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSite(t, single(t))
+		s.putChannel("orders")
+		ask[map[string]any](s.running, "POST /v1/channels/orders/events", `{"card":"4111"}`)
+		const search = "events?channel=orders&filter=has(data.card)"
+		require.Contains(t, s.visit(search, nil).html, "4111")
+		linked := s.visit(search, nil, "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document").html
+		require.NotContains(t, linked, "4111")
+		require.Contains(t, linked, "Press Search")
+		require.Equal(t, http.StatusNotFound, s.visit("events?channel=--addr=evil:1&before=x", nil).StatusCode)
+	})
+}
+
+func TestATypeWithAStarDoesNotBreakThePageOfDeadLetters(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.answerWith(func(w http.ResponseWriter, _, _ string) { w.WriteHeader(http.StatusBadRequest) })
+		in.send(2, "a*b")
+		code, html := in.request("GET", "/console/dead-letters", "", nil)
+		require.Equal(t, http.StatusOK, code)
+		require.Contains(t, html, "Replay 2")
+	})
+}
+
 func TestTheConsoleCanBeSwitchedOff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
@@ -296,7 +320,7 @@ func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 		_, err := api.Send(t.Context(), "dead", []byte("{}"), "application/json", client.SendOptions{Header: http.Header{"Penstock-Type": {hostileText}, "Penstock-Key": {"k"}}})
 		require.NoError(t, err)
 		time.Sleep(5 * time.Second)
-		require.Equal(t, 409, s.visit(strings.Replace(discard, "count=1", "count=0", 1), reason).StatusCode)
+		require.Equal(t, 409, s.visit(regexp.MustCompile(`until=[^&]*`).ReplaceAllString(discard, "until=0s"), reason).StatusCode)
 		require.Contains(t, s.visit(discard, reason).html, "Discarded 1 event")
 		require.Contains(t, s.visit("dead-letters?channel=dead", nil).html, "1 dead letter, 1 cause")
 

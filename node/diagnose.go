@@ -34,5 +34,8 @@ func (n *Node) violation(ctx context.Context, ch fsm.ChannelInfo, e event.Event)
 	if err != nil || v == nil {
 		return ""
 	}
+	if v.Field == "type" { // its reason begins with that word
+		return v.Reason
+	}
 	return v.Field + ": " + v.Reason
 }

@@ -196,7 +196,7 @@ func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T)
 		_, export := in.request("GET", "/v1/dlq/export"+query, "", nil)
 		require.Equal(t, 4, strings.Count(export, "\n"))
 		for path, body := range map[string]string{"/v1/dlq/discard/selected": `"reason":"x"`, "/v1/jobs": `"kind":"dead_letters"`} {
-			code, answer := in.request("POST", path, "application/json", strings.NewReader(`{"channel":"orders","emitter":"billing","at_most":17,`+body+`}`))
+			code, answer := in.request("POST", path, "application/json", strings.NewReader(`{"channel":"orders","emitter":"billing","until":"0s","at_most":17,`+body+`}`))
 			require.Equal(t, http.StatusConflict, code)
 			require.Contains(t, answer, "selects 18 events")
 		}

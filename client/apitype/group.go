@@ -1,6 +1,9 @@
 package apitype
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // Selector chooses dead letters for a list, an export, a replay or a discard. Empty fields match all.
 type Selector struct {
@@ -51,9 +54,12 @@ type Group struct {
 	Response string `json:"response,omitempty"`
 }
 
-// Selector selects the group's events, and none that fails later. It can select more: if the group has no type or no
-// fingerprint, if its type ends in *, or while types are unread. So an act should also pass Events as its AtMost.
+// Selector selects the group's events, and none that fails later. It can select more: if the group has no fingerprint,
+// if the result has no type, or while types are unread. So an act should also pass Events as its AtMost.
 func (g Group) Selector() Selector {
+	if strings.Contains(g.Type, "*") { // a selector would refuse it, or take it for a prefix
+		g.Type = ""
+	}
 	return Selector{
 		Channel: g.Channel, Emitter: g.Emitter, State: g.State, Type: g.Type, Fingerprint: g.Fingerprint,
 		Until: g.Last.UTC().Format(time.RFC3339Nano),

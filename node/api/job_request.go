@@ -31,6 +31,8 @@ func validateJob(req *apitype.JobRequest) error {
 		return errors.New("to, error, force and ignore_filter: only for dead letters")
 	case fromLog && (req.State+req.Fingerprint+req.Until != "" || req.AtMost > 0):
 		return errors.New("state, fingerprint, until and at_most: only for dead letters")
+	case req.AtMost > 0 && req.Until == "":
+		return errors.New("at_most: needs until, because the job would also take what fails after the count")
 	case req.State == fsm.StateParked || req.State == fsm.StateRetrying:
 		return errors.New("state: " + req.State + " events are still pending, so no job sends them; retry the emitter instead")
 	case req.State == fsm.StatePoison && !req.Force:

@@ -33,6 +33,8 @@ type Config struct {
 	NodeID string
 	// API serves the routes under /v1. It also gets every request that is not for the console.
 	API http.Handler
+	// Cores are those of the API. They may be nil if the API knows no caller, as on a standby.
+	Cores *cores.Cores
 	// Secret returns bytes that all nodes of the cluster share, or false while this node does not know them.
 	Secret func() ([]byte, bool)
 	// Issuer is nil without a login through OIDC. URL is then unused. Otherwise it is the console's address in browsers,
@@ -126,6 +128,9 @@ func (v *visit) serve() error {
 	if v.console.origins.Check(v.r) != nil || embedded(v.r) {
 		return refusal(http.StatusForbidden, "This request came from another site, so the console has ignored it.")
 	}
+	if v.overTLS() { // browsers complain of it otherwise
+		v.w.Header().Set("Cross-Origin-Opener-Policy", "same-origin")
+	}
 	h := route(strings.Replace(v.r.Method, http.MethodHead, http.MethodGet, 1) + " " + v.name)
 	if h == nil {
 		return refusal(http.StatusNotFound, "The console has no page at this address.")
@@ -136,8 +141,12 @@ func (v *visit) serve() error {
 // embedded reports whether a page of another site loads this address as a part of itself. It could not read the answer,
 // but could time a search. A link from another site is allowed.
 func embedded(r *http.Request) bool {
+	return fromOtherSite(r) && r.Header.Get("Sec-Fetch-Dest") != "document"
+}
+
+func fromOtherSite(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
-	return (site == "cross-site" || site == "same-site") && r.Header.Get("Sec-Fetch-Dest") != "document"
+	return site == "cross-site" || site == "same-site"
 }
 
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +

@@ -17,6 +17,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/cores"
+
 	"penstock/client/apitype"
 )
 
@@ -26,7 +28,7 @@ import (
 func withAPI(secret string, more http.HandlerFunc) *Console {
 	return New(Config{
 		NodeID: "n1", Logger: slog.New(slog.DiscardHandler), Secret: func() ([]byte, bool) { return []byte(secret), true },
-		Issuer: issuer{}, URL: "https://ops.example/console/",
+		Cores: cores.New(1), Issuer: issuer{}, URL: "https://ops.example/console/",
 		API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case r.Header.Get("Authorization") != "Bearer good":

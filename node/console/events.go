@@ -102,6 +102,9 @@ func (v *visit) events() (err error) {
 	if view.Channel == "" {
 		view.Channel = view.Channels[max(0, slices.IndexFunc(view.Channels, func(name string) bool { return v.Caller.Has("consumer", name) }))]
 	}
+	if v.r.Header.Get(refreshHeader) == "" && !slices.Contains(view.Channels, view.Channel) { // the page shows a command with the name
+		return refusal(http.StatusNotFound, "There is no channel "+words.Quote(view.Channel, 64))
+	}
 	v.query.Set("channel", view.Channel)
 	if view.Denied = v.Needs("consumer", view.Channel); view.Denied == "" {
 		err = v.search(&view)
@@ -117,6 +120,9 @@ func (v *visit) events() (err error) {
 func (v *visit) search(view *eventsView) (err error) {
 	o := client.SearchOptions{
 		Type: v.Param("type"), Key: v.Param("key"), ID: v.Param("id"), Filter: v.Param("filter"), Since: v.Param("since"), Until: v.Param("until"),
+	}
+	if o.Type+o.Key+o.ID+o.Filter != "" && fromOtherSite(v.r) { // that site could time its guesses of a payload
+		return refusal(http.StatusBadRequest, "This search came from another site. Press Search to run it.")
 	}
 	if o.Before, err = apitype.ParsePosition(cmp.Or(v.Param("before"), "0")); err != nil {
 		return refusal(http.StatusBadRequest, err.Error())

@@ -92,7 +92,7 @@ func shellWord(value string) string {
 	if plainWord.MatchString(value) {
 		return value
 	}
-	if !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || hidden(r) }) {
+	if !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r == '\\' || hidden(r) }) { // in fish, a backslash escapes a quote
 		return "'" + strings.ReplaceAll(value, "'", `'\''`) + "'"
 	}
 	var out strings.Builder

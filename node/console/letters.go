@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,7 +135,7 @@ func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
 	if v.Param("since") != "" { // an age would move on
 		s.Since = g.First.UTC().Format(time.RFC3339Nano)
 	}
-	if g.Type == "" || g.Fingerprint == "" || strings.HasSuffix(g.Type, "*") {
+	if s.Type == "" || s.Fingerprint == "" {
 		wider, err := v.api.Groups(v.ctx, s)
 		if err != nil {
 			return nil, err
@@ -198,31 +197,23 @@ func (v *visit) tryOne() error {
 	return v.done("dead-letters", n)
 }
 
-// confirmed returns the selector of an action on a group, unless it matches more events than the button has named.
-func (v *visit) confirmed() (apitype.Selector, error) {
+// confirmed returns the selector of an action on a group, and the count that its button has named. The API refuses the
+// action if it selects more.
+func (v *visit) confirmed() (apitype.Selector, uint64, error) {
 	s := v.selector()
 	count, err := strconv.ParseUint(v.Param("count"), 10, 64)
-	if err != nil || s.Until == "" {
-		return s, errNoSuchAction
+	if err != nil || count == 0 || s.Until == "" {
+		return s, 0, errNoSuchAction
 	}
-	groups, err := v.api.Groups(v.ctx, s)
-	now := groups.Events
-	if s.Type != "" {
-		now += groups.Unread // these may be of that type
-	}
-	if err == nil && now > count {
-		err = refusal(http.StatusConflict, fmt.Sprintf("You have confirmed %s, but up to %s match now. Load the group again.",
-			words.Count(count, "event"), words.Number(now)))
-	}
-	return s, err
+	return s, count, nil
 }
 
 func (v *visit) replay() error {
-	s, err := v.confirmed()
+	s, count, err := v.confirmed()
 	if err != nil {
 		return err
 	}
-	request := apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s, Force: s.State == "poison", Reason: v.field("reason")}
+	request := apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s, AtMost: count, Force: s.State == "poison", Reason: v.field("reason")}
 	if rate := v.field("rate"); rate != "" {
 		request.Rate = rate + "/s"
 	}
@@ -236,15 +227,15 @@ func (v *visit) replay() error {
 }
 
 func (v *visit) discard() error {
-	s, err := v.confirmed()
+	s, count, err := v.confirmed()
 	if err != nil {
 		return err
 	}
 	var total uint64
 	var last apitype.Discarded
 	for end := time.Now().Add(discardFor); ; {
-		last, err = v.api.DiscardSelected(v.ctx, apitype.DiscardRequest{Selector: s, Reason: v.field("reason")})
-		if total += last.Discarded; err != nil || last.Remaining == 0 || last.Discarded == 0 || time.Now().After(end) {
+		last, err = v.api.DiscardSelected(v.ctx, apitype.DiscardRequest{Selector: s, AtMost: count - total, Reason: v.field("reason")})
+		if total += last.Discarded; err != nil || last.Remaining == 0 || last.Discarded == 0 || total >= count || time.Now().After(end) {
 			break
 		}
 	}

@@ -38,7 +38,9 @@ func (v *visit) signedIn(h handler) error {
 	if err := v.identify(token); err != nil {
 		return err
 	}
-	v.Session = token != ""
+	if v.Session = token != ""; !v.Caller.Has("viewer", "") {
+		return refusal(http.StatusForbidden, v.lacksViewer())
+	}
 	leave, err := v.takeTurn(v.console.visits, v.Caller.Name)
 	if err != nil {
 		return err
@@ -54,7 +56,7 @@ func (v *visit) signedIn(h handler) error {
 func (v *visit) identify(token string) (err error) {
 	v.api, err = client.New(client.Config{
 		Addresses: []string{inProcess}, Token: token,
-		Transport: transport{v.console.cfg.API, v.r, http.NewResponseController(v.w)},
+		Transport: transport{v.console.cfg.API, v.r, v.w},
 	})
 	if err == nil {
 		v.Caller, err = v.api.WhoAmI(v.ctx)
@@ -117,13 +119,17 @@ func (v *visit) beginSession(token, next string) error {
 		return err
 	}
 	if !v.Caller.Has("viewer", "") {
-		return v.showLogin(http.StatusForbidden, loginView{Problem: "The console needs the role viewer, operator or admin. " + v.Caller.Name + " has none of them."})
+		return v.showLogin(http.StatusForbidden, loginView{Problem: v.lacksViewer()})
 	}
 	if err := v.keep(sessionCookie, token); err != nil {
 		return err
 	}
 	redirect(v.w, localPage(next))
 	return nil
+}
+
+func (v *visit) lacksViewer() string {
+	return "The console needs the role viewer, operator or admin. " + v.Caller.Name + " has none of them."
 }
 
 func (v *visit) logout() error {

@@ -13,7 +13,7 @@ import (
 type transport struct {
 	api     http.Handler
 	browser *http.Request
-	conn    *http.ResponseController // of the browser
+	to      http.ResponseWriter // to the browser
 }
 
 // RoundTrip implements http.RoundTripper. It waits for the handler's status even after the context has ended, so the
@@ -29,13 +29,16 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 		in.Body = http.NoBody
 	}
 	from, to := io.Pipe()
-	w := &pipedAnswer{header: http.Header{}, body: to, conn: t.conn, head: make(chan *http.Response, 1)}
+	w := &pipedAnswer{header: http.Header{}, body: to, conn: http.NewResponseController(t.to), head: make(chan *http.Response, 1)}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		w.serve(t.api, in)
 	}()
 	resp := <-w.head
+	if resp.Header.Get("Connection") == "close" { // a node that drains sends the browser to another one
+		t.to.Header().Set("Connection", "close")
+	}
 	resp.Request, resp.Body = out, pipedBody{from, cancel, done}
 	return resp, nil
 }
@@ -75,6 +78,9 @@ func (a *pipedAnswer) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
 	return a.body.Write(p)
 }
+
+// Flush lets the client see the status before the first byte, which an export may have much later.
+func (a *pipedAnswer) Flush() { a.WriteHeader(http.StatusOK) }
 
 // SetWriteDeadline lets the API limit a download on the browser's connection: it extends the time while the browser
 // reads, and ends it when the node stops.

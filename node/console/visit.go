@@ -53,6 +53,8 @@ const (
 	refreshHeader = "Penstock-Refresh"
 	// formWithin is the time for the upload of a form.
 	formWithin = 5 * time.Second
+	// pageWithin is the time for the download of a page, which holds one of the console's slots.
+	pageWithin = 10 * time.Second
 )
 
 // Param returns a parameter of the query. The subject of an action is there too, because a form would change the line
@@ -116,15 +118,33 @@ var pages = sync.OnceValue(func() *template.Template {
 
 func (v *visit) render(status int, page, title string, view any) error {
 	v.Title, v.View = title, view
+	html, err := v.execute(page)
+	if err != nil {
+		return err
+	}
+	_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(pageWithin)) // fails only without a connection
+	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	v.w.WriteHeader(status)
+	_, _ = io.WriteString(v.w, html) // fails only if the browser has left
+	return nil
+}
+
+// execute takes a core for the page of a known caller, as the API does for its answers.
+func (v *visit) execute(page string) (string, error) {
+	if v.Caller.Name != "" {
+		ctx, cancel := context.WithTimeout(cores.Begin(v.ctx, v.console.cfg.Cores, v.Caller.Name), turnWithin)
+		defer cancel()
+		defer cores.Leave(ctx)
+		if cores.Step(ctx) != nil {
+			return "", errBusy
+		}
+	}
 	var out bytes.Buffer
 	if err := pages().ExecuteTemplate(&out, page+".html", v); err != nil {
 		v.console.cfg.Logger.Error("cannot render a page: this is a bug", "page", page, "error", err)
-		return refusal(http.StatusInternalServerError, "This page has a bug. The node's log has the details.")
+		return "", refusal(http.StatusInternalServerError, "This page has a bug. The node's log has the details.")
 	}
-	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	v.w.WriteHeader(status)
-	_, _ = io.WriteString(v.w, visible(out.String())) // fails only if the browser has left
-	return nil
+	return visible(out.String()), nil
 }
 
 // refusal is a problem that the console has found itself.

@@ -31,10 +31,10 @@ func holdConnections(t *testing.T, addr, request string, started func()) {
 	}
 }
 
-// This is tails.py, with and without a token, and its variant with idle connections.
+// This is tails.py, with and without a token, and its variants with idle connections and with slow logins.
 func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
 	const limit = 64
-	for _, attack := range []string{"/wait", "/wait?token=eve", "/?token=eve"} {
+	for _, attack := range []string{"GET /wait", "GET /wait?token=eve", "GET /?token=eve", "POST /console/login"} {
 		t.Run(attack, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			require.NoError(t, err)
@@ -42,7 +42,7 @@ func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
 			arrived, finish := make(chan struct{}, 1), make(chan struct{})
 			handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				arrived <- struct{}{}
-				if r.URL.Path == "/wait" {
+				if r.URL.Path != "/" {
 					waiting.Add(1)
 					defer waiting.Add(-1)
 					select {
@@ -76,7 +76,7 @@ func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
 				return c
 			}
 			honestTail, write := send("GET /wait?token=ada"), send("POST /wait?token=eve")
-			holdConnections(t, l.Addr().String(), "GET "+attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
+			holdConnections(t, l.Addr().String(), attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
 			require.Equal(t, 200, readStatus(t, send("POST /?token=shop")))
 			require.Eventually(t, func() bool { return waiting.Load() <= limit }, 20*time.Second, time.Millisecond)
 			release()

@@ -67,7 +67,8 @@ func (c *limitedConn) inputWaits() (waits bool) {
 	return waits
 }
 
-// beginRequest protects the connection from eviction, unless the request is a read, which is safe to repeat.
+// beginRequest protects the connection from eviction, unless the request is safe to repeat: a read, or a login, whose
+// body any stranger may send slowly.
 //
 // The request's context ends with the connection. The context of net/http does not: it misses the end if the client has
 // pipelined another request, and it ends early if the client closes only its sending side.
@@ -81,7 +82,7 @@ func (c *limitedConn) beginRequest(r *http.Request, clientName func(*http.Reques
 	defer c.of.mu.Unlock()
 	c.of.unlistLocked(c)
 	c.client = client
-	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.URL.Path == "/console/login" {
 		c.of.listLocked(c, true)
 	}
 	if c.cancel = cancel; c.gone {

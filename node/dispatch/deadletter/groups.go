@@ -227,5 +227,8 @@ func (g *Group) For(consumer bool) apitype.Group {
 		out.Type, out.Fingerprint, out.Class, out.Status = g.Type, d.Fingerprint.String(), d.Class.String(), int(d.Status)
 		out.Example, out.Reason, out.Response = d.ID, d.Reason, g.Response.For(consumer)
 	}
+	if out.Reason == delivery.ReasonNeverSent && g.Response.Len() > 0 { // the example has shown which of its two causes applies
+		out.Reason = "the event is invalid"
+	}
 	return out
 }
