@@ -100,13 +100,23 @@ func drawSpot(d dice, disk *memfs.FS, part string) (spot, bool) {
 }
 
 // flip inverts bits of the byte, unless the file has changed around it. So a second call undoes the first.
-func (s spot) flip(disk *memfs.FS, bits byte) {
+func (s spot) flip(disk *memfs.FS, bits byte) (done bool) {
 	from := max(s.at-64, 0)
 	if now, _ := vfs.ReadFile(disk, s.path); len(now) <= s.at || !bytes.Equal(now[from:s.at+1], s.content[from:s.at+1]) {
-		return
+		return false
 	}
 	s.content[s.at] ^= bits
 	s.change(disk, func(f vfs.File) { made(f.WriteAt(s.content[s.at:s.at+1], int64(s.at))) })
+	return true
+}
+
+// mend undoes flip in a segment, which the log may have renamed meanwhile.
+func (s spot) mend(disk *memfs.FS, bits byte) {
+	for _, s.path = range append([]string{s.path}, filesBelow(disk, filepath.Dir(s.path))...) {
+		if s.flip(disk, bits) {
+			return
+		}
+	}
 }
 
 func (s spot) cut(disk *memfs.FS) {

@@ -81,7 +81,7 @@ func damageOnlyCopy(a *act) {
 	a.lasting()
 	h.hold(func() {
 		if h.kill("killed"); found {
-			s.flip(h.disk, bit)
+			s.mend(h.disk, bit)
 		}
 	})()
 }
