@@ -26,8 +26,8 @@ type Config struct {
 	Channel func() spec.Channel
 	// SettledBelow returns the lowest sequence number that is pending, dead or poison.
 	SettledBelow func() uint64
-	// Leased reports whether this node may send.
-	Leased func() bool
+	// MaySend reports whether this node has its lease, and the emitter is not paused.
+	MaySend func() bool
 }
 
 // Sink implements sink.Sink.
@@ -81,8 +81,8 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		return failed(err)
 	}
 	switch { // the attempt may have waited long for its plugin
-	case !s.cfg.Leased():
-		return notMade("this node does not hold the lease")
+	case !s.cfg.MaySend():
+		return notMade("this node does not hold the lease, or the emitter is paused")
 	case b.Joined && !s.joins.Load():
 		return notMade("the restarted plugin takes only one batch in an attempt")
 	}

@@ -53,7 +53,7 @@ func start(t *testing.T, config testplugin.Config, g spec.Plugin) *bed {
 		Secrets: secret.NewStore(secret.Policy{Env: []string{"PASSWORD"}}), Logger: slog.New(slog.NewTextHandler(log, nil)),
 	}), Config{
 		Emitter: b.channel.Emitters[0], Instance: &plugin.Instance{Role: plugin.RoleSink},
-		Channel: func() spec.Channel { return b.channel }, SettledBelow: func() uint64 { return 0 }, Leased: func() bool { return true },
+		Channel: func() spec.Channel { return b.channel }, SettledBelow: func() uint64 { return 0 }, MaySend: func() bool { return true },
 	})
 	t.Cleanup(func() { require.NoError(t, errors.Join(b.Close(), log.Close())) })
 	return b
@@ -101,7 +101,7 @@ func TestAnEventThatWasDiscardedMeanwhileReachesNoSink(t *testing.T) {
 
 func TestAnAttemptIsNotMadeIfTheLeaseEndsWhileItsPluginStarts(t *testing.T) {
 	b := start(t, testplugin.Config{}, spec.Plugin{})
-	b.cfg.Leased = func() bool { return b.read("journal") == "" }
+	b.cfg.MaySend = func() bool { return b.read("journal") == "" }
 	require.True(t, b.send("late").NotMade)
 	require.Equal(t, "open", b.read("journal"))
 }

@@ -93,8 +93,12 @@ func owedBy(in Input, f *facts, job history.Act) (owed []string) {
 	return owed
 }
 
-// pauseWithin is how long an owner may need to notice a pause.
-const pauseWithin = int64(3 * time.Second)
+const (
+	// pauseWithin is how long an owner may need to notice a pause.
+	pauseWithin = int64(3 * time.Second)
+	// announcedWithin is how long an announced at-most-once attempt may then still wait for its plugin.
+	announcedWithin = int64(10 * time.Second)
+)
 
 // checkPauses verifies that a paused emitter sends nothing, also after a restart or a move.
 func checkPauses(in Input, _ *facts) *Result {
@@ -105,6 +109,9 @@ func checkPauses(in Input, _ *facts) *Result {
 			continue
 		}
 		from := calm(busy, calm(busy, p.To)+pauseWithin)
+		if e, _ := in.emitter(p.Emitter); e.AtMostOnce {
+			from += announcedWithin
+		}
 		if from < p.Until {
 			r.Numbers["pauses"]++
 		}

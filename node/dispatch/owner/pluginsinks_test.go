@@ -1,0 +1,23 @@
+package owner
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+)
+
+func TestAPauseStopsAnAttemptThatWaitsForItsPluginUnlessThatLosesEvents(t *testing.T) {
+	for semantics, goesOn := range map[spec.Semantics]bool{spec.AtLeastOnce: false, spec.AtMostOnce: true} {
+		b, c := testbed.New(t), orders(stdout("out"))
+		c.Semantics = semantics
+		b.Put(c)
+		sinks, e := PluginSinks{Machine: b.Machine, Lease: depsOf(b).Lease}, owned(b)
+		require.True(t, sinks.maySend(e.EmitterRef))
+		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+		require.Equal(t, goesOn, sinks.maySend(e.EmitterRef), semantics)
+	}
+}
