@@ -130,12 +130,21 @@ func checkWaits(in Input, f *facts) *Result {
 			if next.At >= until {
 				break
 			}
-			if next.Emitter == a.Emitter && next.At > a.Until+inFlight && sharesKey(f, e, a, next) && !in.mayBeCopy(next) && !in.replaysByID(e.Name, in.since(next.At)) {
+			if next.Emitter == a.Emitter && next.At > a.Until+inFlight && sharesKey(f, e, a, next) && !in.mayBeCopy(next) && !in.replaysByID(e.Name, in.since(next.At)) &&
+				!mayNotKnowTheWait(in, e, a, next) {
 				r.fail("%s was told at %v to wait %v with %s, and sent %v after %v", e.Name, round(answered), a.RetryAfter, a.Events[0], next.Events, round(next.At-a.Until))
 			}
 		}
 	}
 	return r.compared(int(r.Numbers["waits"]), true, "no destination asked for a wait")
+}
+
+// mayNotKnowTheWait reports whether the emitter has started anew between two attempts at different events. Without an
+// order, it may send one before it has read the other, which has the wait.
+func mayNotKnowTheWait(in Input, e EmitterInfo, told, next destination.Attempt) bool {
+	return !e.Ordered && !slices.Contains(next.Events, told.Events[0]) && in.acted(func(a history.Act) bool {
+		return (a.Kind == history.Pause || a.Kind == history.Spec) && a.Channel == e.Channel && a.From <= in.since(next.At) && in.since(told.At)-inFlight <= a.To
+	})
 }
 
 func sharesKey(f *facts, e EmitterInfo, a, b destination.Attempt) bool {
