@@ -26,8 +26,10 @@ type DeadLetterFilter struct {
 const maxPage = 1000
 
 func selectorQuery(s apitype.Selector) url.Values {
-	return nonEmpty("channel", s.Channel, "emitter", s.Emitter, "state", s.State, "type", s.Type, "error", s.Error,
-		"fingerprint", s.Fingerprint, "since", s.Since, "until", s.Until)
+	return queryOf(map[string]string{
+		"channel": s.Channel, "emitter": s.Emitter, "state": s.State, "type": s.Type, "error": s.Error,
+		"fingerprint": s.Fingerprint, "since": s.Since, "until": s.Until,
+	})
 }
 
 func (f DeadLetterFilter) query() url.Values { return selectorQuery(f.Selector) }
@@ -36,7 +38,7 @@ func (f DeadLetterFilter) query() url.Values { return selectorQuery(f.Selector) 
 // after is "", or the Next of the page before.
 func (c *Client) NewestDeadLetters(ctx context.Context, s apitype.Selector, limit int, after string) (out apitype.DeadLetterPage, err error) {
 	q := selectorQuery(s)
-	maps.Copy(q, nonEmpty("order", "newest", "events", "1", "limit", strconv.Itoa(limit), "after", after))
+	maps.Copy(q, queryOf(map[string]string{"order": "newest", "events": "1", "limit": strconv.Itoa(limit), "after": after}))
 	err = c.read(ctx, path("dlq"), q, &out)
 	return out, err
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
 	"penstock/client/apitype"
 )
@@ -18,7 +19,7 @@ func (c *Client) Status(ctx context.Context, top int) (out apitype.Status, err e
 
 // Emitters returns the status of a channel's emitters, or of all if channel is "".
 func (c *Client) Emitters(ctx context.Context, channel string) (out apitype.EmitterList, err error) {
-	err = c.get(ctx, path("emitters"), nonEmpty("channel", channel), &out)
+	err = c.get(ctx, path("emitters"), queryOf(map[string]string{"channel": channel}), &out)
 	return out, err
 }
 
@@ -37,24 +38,14 @@ func (c *Client) RetryEmitter(ctx context.Context, channel, emitter, reason stri
 // TestEmitter sends one marked request to a webhook, or checks another kind of destination. A test that fails is no
 // error.
 func (c *Client) TestEmitter(ctx context.Context, channel, emitter, reason string) (out apitype.EmitterTest, err error) {
-	err = c.change(ctx, http.MethodPost, path("emitters", channel, emitter, "test"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	r := request{method: http.MethodPost, path: path("emitters", channel, emitter, "test"), write: true, wait: 20 * time.Second} // the node's limit
+	err = c.send(ctx, r, apitype.ReasonRequest{Reason: reason}, &out)
 	return out, err
 }
 
 // History returns the rates of the last 15m, 1h, 24h or 7d. Without an emitter they are the channel's, and without a
 // channel the cluster's.
 func (c *Client) History(ctx context.Context, channel, emitter, last string) (out apitype.History, err error) {
-	err = c.get(ctx, path("history"), nonEmpty("channel", channel, "emitter", emitter, "last", last), &out)
+	err = c.get(ctx, path("history"), queryOf(map[string]string{"channel": channel, "emitter": emitter, "last": last}), &out)
 	return out, err
-}
-
-// nonEmpty takes pairs of a name and a value, and leaves out those without a value.
-func nonEmpty(pairs ...string) url.Values {
-	q := url.Values{}
-	for i := 0; i < len(pairs); i += 2 {
-		if pairs[i+1] != "" {
-			q.Set(pairs[i], pairs[i+1])
-		}
-	}
-	return q
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -160,23 +159,20 @@ func (p *page) group(g apitype.Group, s apitype.Selector) {
 	p.line(cyan, "    "+nextCommand(g, s))
 }
 
-// shellWord matches what a shell takes as it is. A producer chooses the type, and people paste the commands.
-var shellWord = regexp.MustCompile(`^[\w./:@+-]{1,200}$`)
-
-// nextCommand sends the group again. It leaves out a value that a shell would interpret, and then selects more.
+// nextCommand sends the group again.
 func nextCommand(g apitype.Group, s apitype.Selector) string {
 	if isStuck(g.State) {
 		return "penstock emitter retry " + g.Channel + "/" + g.Emitter
 	}
 	var flags strings.Builder
 	add := func(name, value string) {
-		if shellWord.MatchString(value) {
-			flags.WriteString(" --" + name + " " + value)
+		if value != "" {
+			flags.WriteString(" --" + name + " " + words.Shell(value))
 		}
 	}
 	add("channel", g.Channel)
 	add("emitter", g.Emitter)
-	add("type", g.Type)
+	add("type", g.Selector().Type)
 	add("fingerprint", g.Fingerprint)
 	add("since", s.Since)
 	add("until", s.Until)

@@ -36,7 +36,7 @@ func TestDLQShowsCausesOnceTheNodeHasReadThem(t *testing.T) {
 		"dead: c/a, 1,200 events of order.refunded\n  422 No “no currency”\n",
 		" penstock dlq replay --channel c --emitter a --type order.refunded --fingerprint f1 --wait\n",
 		" penstock emitter retry c/b\n",
-		" penstock dlq replay --channel c --emitter a --fingerprint f3 --state poison --force --wait\n", // without the hostile type
+		" penstock dlq replay --channel c --emitter a --type 'x; rm -r ~' --fingerprint f3 --state poison --force --wait\n",
 	} {
 		require.Contains(t, out, want)
 	}

@@ -25,7 +25,7 @@ var retrySettles = 2 * time.Second
 
 // The results of a retry.
 const (
-	retryIdle      = "idle" // nothing was pending
+	retryIdle      = "idle" // nothing had failed
 	retryDelivers  = "delivers"
 	retryFails     = "fails"
 	retryUnknown   = "unknown"
@@ -68,7 +68,7 @@ func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason
 	if r.Retried, err = c.RetryEmitter(ctx, channel, name, reason); err != nil || wait <= 0 {
 		return r, err
 	}
-	if before.Ledger.Pending == 0 && r.Keys == 0 {
+	if r.Keys == 0 && (before.Ledger.Pending == 0 || before.State == apitype.EmitterOK && before.Retrying == 0) {
 		r.Result = retryIdle
 		return r, nil
 	}
@@ -126,7 +126,7 @@ func (r retried) describe(p *page) {
 		p.line(cyan, "    penstock emitter show "+name)
 		return
 	case retryIdle:
-		p.line(bold, name+" has no pending event to retry")
+		p.line(bold, name+" has no event to retry")
 	case retryDelivers:
 		p.line(green, name+" delivers again")
 	case retryFails:

@@ -73,6 +73,13 @@ func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
 	}
 }
 
+func TestEmitterRetryDoesNotClaimTheWorkOfAHealthyEmitter(t *testing.T) {
+	f := newFake(t, map[string]string{"GET /v1/emitters/c/a": `{"state":"ok","ledger":{"pending":7}}`, "POST /v1/emitters/c/a/retry": `{}`})
+	code, out, errs := cli(t, f, "", "emitter", "retry", "c/a")
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "has no event to retry")
+}
+
 func TestPauseTakesAWholeChannel(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/channels/c/ledger":   `{"emitters":[{"emitter":"a"},{"emitter":"gone","removed":true},{"emitter":"b"}]}`,

@@ -114,6 +114,9 @@ func (o overview) summarize(p *page) {
 	}
 	if len(o.Emitters) > 0 {
 		p.endLine()
+		if len(o.Emitters) < o.Totals.Emitters {
+			p.say("", fmt.Sprintf("The first %d of %s. For all, run: penstock emitter list", len(o.Emitters), words.Count(o.Totals.Emitters, "emitter")))
+		}
 		p.emitters(o.Emitters, o.At)
 	}
 }

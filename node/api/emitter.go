@@ -60,7 +60,8 @@ func ownerProblem(detail string) *problem {
 }
 
 func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out apitype.EmitterTest, _ *problem) {
-	ctx, cancel := a.changeContext(r)
+	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 	defer cancel()
 	e, act, prob := a.emitterOfAct(ctx, r, in, "emitter.test")
 	if prob != nil {

@@ -20,7 +20,8 @@ import (
 
 const (
 	maxIDBytes = 64
-	// maxReplayWait is the default and the highest ?timeout= of a replay or discard.
+	// maxReplayWait is the default and the highest ?timeout= of a replay, a discard or an emitter's test. It leaves a
+	// destination the time of the default webhook.timeout.
 	maxReplayWait = 20 * time.Second
 	exportBuffer  = 64 << 10
 	// copyLevel is the feature level for copies. An older owner would close the dead letter.

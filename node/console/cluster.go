@@ -112,7 +112,7 @@ func (v *visit) member(m apitype.Member, all []apitype.Member) member {
 		out.Actions = append(out.Actions, v.memberAction("transfer", "Make it the leader", m.ID))
 	}
 	if len(all) > 1 {
-		out.Actions = append(out.Actions, v.removal(m, quorumOf(all, m.ID)))
+		out.Actions = append(out.Actions, v.removal(m, quorumOf(all, ""), quorumOf(all, m.ID)))
 	}
 	return out
 }
@@ -122,7 +122,7 @@ func (v *visit) memberAction(verb, label, id string) action {
 }
 
 // removal says what the cluster would be without the member.
-func (v *visit) removal(m apitype.Member, after quorum) action {
+func (v *visit) removal(m apitype.Member, before, after quorum) action {
 	a := v.memberAction("remove", "Remove…", m.ID)
 	a.Class, a.Confirm, a.Reason = "dead", "Remove "+m.ID, true
 	a.Help = fmt.Sprintf("Without %s the cluster has %s and needs %d for a majority. It then %s.",
@@ -132,7 +132,7 @@ func (v *visit) removal(m apitype.Member, after quorum) action {
 		a.Help = m.ID + " has no vote, so the quorum stays as it is."
 	case after.spare() < 0:
 		a.Denied = cmp.Or(a.Denied, "Without "+m.ID+" the cluster would have no majority.")
-	case after.spare() == 0:
+	case after.Voters == 1 || after.spare() == 0 && before.spare() > 0:
 		a.Force, a.Command = "I accept that one more failure stops the cluster", a.Command+" --force"
 	}
 	return a

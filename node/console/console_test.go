@@ -168,3 +168,22 @@ func TestHighlightingKeepsEveryCharacterAndBoundsItsOutput(t *testing.T) {
 	require.Equal(t, string(deep), text(deep))
 	require.Less(t, len(text(bytes.Repeat([]byte("1"), 1<<20))), maxData+10)
 }
+
+func TestAnActionOnTheOverviewLeadsBackToIt(t *testing.T) {
+	require.Equal(t, "./", localPage("./"))
+}
+
+func TestARemovalAsksForForceOnlyIfTheLeaderWould(t *testing.T) {
+	for _, c := range []struct {
+		before, after quorum
+		force         bool
+	}{
+		{quorum{3, 3}, quorum{2, 2}, true},
+		{quorum{2, 2}, quorum{1, 1}, true},
+		{quorum{3, 2}, quorum{2, 2}, false}, // the member is dead
+		{quorum{5, 5}, quorum{4, 4}, false},
+	} {
+		a := new(visit).removal(apitype.Member{ID: "n1", Suffrage: "voter"}, c.before, c.after)
+		require.Equal(t, c.force, a.Force != "", "%+v", c)
+	}
+}

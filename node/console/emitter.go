@@ -95,7 +95,7 @@ func (v *visit) emitter() error {
 var stateInWords = map[string]string{
 	apitype.EmitterOK: "is working", apitype.EmitterFailing: "fails some events", apitype.EmitterSlowed: "is slowed by its destination",
 	apitype.EmitterParked: "has parked keys", apitype.EmitterDown: "is down", apitype.EmitterHeld: "is held",
-	apitype.EmitterPaused: "is paused", apitype.EmitterUnknown: "has an owner that does not answer",
+	apitype.EmitterPaused: "is paused", apitype.EmitterUnknown: "is starting, or its owner does not answer",
 }
 
 func pauseVerb(paused bool) string {

@@ -100,7 +100,10 @@ func (v *visit) events() (err error) {
 		return v.show("events", "No events yet", view)
 	}
 	if view.Channel == "" {
-		view.Channel = view.Channels[max(0, slices.IndexFunc(view.Channels, func(name string) bool { return v.Caller.Has("consumer", name) }))]
+		if err = v.loadStatus(overviewTop); err != nil {
+			return err
+		}
+		view.Channel = v.likelyChannel(view.Channels)
 	}
 	if v.r.Header.Get(refreshHeader) == "" && !slices.Contains(view.Channels, view.Channel) { // the page shows a command with the name
 		return refusal(http.StatusNotFound, "There is no channel "+words.Quote(view.Channel, 64))
@@ -115,6 +118,16 @@ func (v *visit) events() (err error) {
 		return err
 	}
 	return v.show("events", "Events of "+view.Channel, view)
+}
+
+// likelyChannel returns the first channel of the overview that the caller may read, or else the first by name.
+func (v *visit) likelyChannel(all []string) string {
+	var names []string
+	for _, c := range v.Status.Channels {
+		names = append(names, c.Name)
+	}
+	names = append(names, all...)
+	return names[max(0, slices.IndexFunc(names, func(name string) bool { return v.Caller.Has("consumer", name) }))]
 }
 
 func (v *visit) search(view *eventsView) (err error) {

@@ -3,7 +3,6 @@ package console
 import (
 	"fmt"
 	"html/template"
-	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -40,23 +39,15 @@ func tone(state string) string {
 	return "soft"
 }
 
-// hidden reports whether a character has no shape, or changes how its neighbours look.
-func hidden(r rune) bool {
-	if r < 0x7f {
-		return r < ' ' && r != '\n' && r != '\t'
-	}
-	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
-}
-
 // visible writes each hidden character as an escape, such as \u202e. In a quoted string of YAML that means the same.
 func visible(text string) string {
-	if !strings.ContainsFunc(text, hidden) {
+	if !strings.ContainsFunc(text, words.Hidden) {
 		return text
 	}
 	var out strings.Builder
 	for _, r := range text {
 		switch {
-		case !hidden(r):
+		case !words.Hidden(r):
 			out.WriteRune(r)
 		case r > 0xffff:
 			fmt.Fprintf(&out, `\U%08x`, r)
@@ -75,7 +66,7 @@ func command(args ...string) string {
 			i++
 			continue
 		}
-		line += " " + shellWord(args[i])
+		line += " " + words.Shell(args[i])
 	}
 	return line
 }
@@ -83,27 +74,6 @@ func command(args ...string) string {
 // phrases divides a command before each flag, so that a page can break its lines there and not at any hyphen.
 func phrases(line string) []string {
 	return strings.Split(strings.ReplaceAll(line, " --", "\x00--"), "\x00")
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:,+@-]+$`)
-
-// shellWord quotes a value, so that a shell passes on exactly its bytes.
-func shellWord(value string) string {
-	if plainWord.MatchString(value) {
-		return value
-	}
-	if !strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r == '\\' || hidden(r) }) { // in fish, a backslash escapes a quote
-		return "'" + strings.ReplaceAll(value, "'", `'\''`) + "'"
-	}
-	var out strings.Builder
-	for _, b := range []byte(value) {
-		if b < ' ' || b > '~' || b == '\'' || b == '\\' || b == '!' {
-			fmt.Fprintf(&out, `\x%02x`, b)
-		} else {
-			out.WriteByte(b)
-		}
-	}
-	return "$'" + out.String() + "'"
 }
 
 // shorten cuts a text after at most that many bytes, and marks the cut.

@@ -55,7 +55,7 @@ func (v *visit) signedIn(h handler) error {
 // identify makes the visit's client, and asks the API who the caller is.
 func (v *visit) identify(token string) (err error) {
 	v.api, err = client.New(client.Config{
-		Addresses: []string{inProcess}, Token: token,
+		Addresses: []string{inProcess}, Token: token, Timeout: 25 * time.Second, // "Try one" outlasts a webhook's timeout
 		Transport: transport{v.console.cfg.API, v.r, v.w},
 	})
 	if err == nil {
@@ -147,6 +147,8 @@ func localPage(address string) string {
 	switch {
 	case err != nil || !pageName.MatchString(name):
 		return ""
+	case len(query) == 0 && address == "./":
+		return address
 	case len(query) == 0:
 		return name
 	}

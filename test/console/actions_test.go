@@ -173,8 +173,12 @@ func (s *story) editSpec(t *testing.T) {
 	b.shows("orders is now at version 2")
 	s.lastKey.Store("")
 	s.send(t, "orders", "order.created", "c-1", 1)
-	s.awaitEmitter(t, "orders", "warehouse", func(e apitype.Emitter) bool { return e.Ledger.Pending == 0 })
-	require.Equal(t, webhookKey, s.lastKey.Load(), "the edit has kept the value that it could not see")
+	eventually(t, "the edit has kept the value that it could not see", func() error {
+		if key := s.lastKey.Load(); key != webhookKey {
+			return fmt.Errorf("the destination got the key %q", key)
+		}
+		return nil
+	})
 
 	b.open(s.home + "channel")
 	edit("name: orders", "name: evil")

@@ -78,7 +78,7 @@ func (s *story) tour(t *testing.T) {
 	b := s.b
 	b.open(s.home + "cluster")
 	b.comesToShow("Join n4")
-	eval[bool](b, `document.querySelector("h1").append(document.createElement("button")), true`)
+	eval[bool](b, `document.querySelector("main").append(document.createElement("button")), true`)
 	require.Contains(t, fmt.Sprint(b.violations()), "button-name", "axe-core must notice a planted fault")
 	for _, page := range s.pages {
 		b.open(s.home + page[1])

@@ -151,7 +151,7 @@ func (s *shop) awaitEmitter(t *testing.T, channel, name string, ok func(apitype.
 func (s *shop) slowReplay(t *testing.T, kind string) (job apitype.Job) {
 	s.retry(t, "start a job", func() (err error) {
 		job, err = s.api.StartJob(t.Context(), apitype.JobRequest{
-			Kind: apitype.JobDeadLetters, Selector: apitype.Selector{Channel: "orders", Emitter: "billing", Type: kind}, Rate: "1/m",
+			Kind: apitype.JobDeadLetters, Selector: apitype.Selector{Channel: "orders", Emitter: "billing", Type: kind}, Rate: "1/h",
 		})
 		return err
 	})
