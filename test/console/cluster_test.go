@@ -67,7 +67,7 @@ func (bank) Read(context.Context, *plugin.ReadRequest) (*plugin.SourceBatch, err
 
 // cluster is three real nodes with tokens and an issuer.
 type cluster struct {
-	t         *testing.T
+	t         testing.TB
 	dir       string
 	nodes     []launch.Node
 	processes map[string]*launch.Process
@@ -76,7 +76,7 @@ type cluster struct {
 	api       *client.Client
 }
 
-func startCluster(t *testing.T) *cluster {
+func startCluster(t testing.TB) *cluster {
 	c := &cluster{t: t, dir: t.TempDir(), processes: map[string]*launch.Process{}, issuer: testissuer.Start(t), proxy: launch.FreeAddr(t)}
 	tokens := c.write("tokens.yaml", fmt.Sprintf(`tokens:
   - {name: ada, hash: "sha256:%x", allow: [admin, operator, "producer:*", "consumer:*"]}
@@ -148,7 +148,7 @@ func (c *cluster) startOutsider() {
 }
 
 // roles returns the leader and the followers among the first three nodes.
-func (c *cluster) roles(t *testing.T) (leader launch.Node, followers []launch.Node) {
+func (c *cluster) roles(t testing.TB) (leader launch.Node, followers []launch.Node) {
 	eventually(t, "a leader", func() error {
 		view, err := c.api.Cluster(t.Context())
 		leader, followers = launch.Node{}, nil
@@ -202,14 +202,14 @@ http {
 }
 
 // installed returns the path of a file that tools/servers/install.sh provides.
-func installed(t *testing.T, name string) string {
+func installed(t testing.TB, name string) string {
 	path, err := filepath.Abs(filepath.Join("../../bin/servers", name))
 	require.NoError(t, err)
 	require.FileExists(t, path, "run make console-deps")
 	return path
 }
 
-func eventually(t *testing.T, what string, f func() error) {
+func eventually(t testing.TB, what string, f func() error) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		err := f()

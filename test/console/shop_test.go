@@ -34,7 +34,7 @@ type shop struct {
 	lastKey                                   atomic.Value // that warehouse has got
 }
 
-func openShop(t *testing.T, c *cluster) *shop {
+func openShop(t testing.TB, c *cluster) *shop {
 	s := &shop{cluster: c}
 	destination := httptest.NewServer(s)
 	t.Cleanup(destination.Close)
@@ -53,7 +53,7 @@ func paymentsSpec(gap bool) string {
 		"emitters":[{"name":"shipping","kind":"webhook","webhook":{"url":"URL/shipping"}}]`, gap)
 }
 
-func (s *shop) put(t *testing.T, name, fields string) {
+func (s *shop) put(t testing.TB, name, fields string) {
 	spec := `{"semantics":"at-least-once",` + strings.ReplaceAll(fields, "URL", s.url) + "}"
 	s.retry(t, "put "+name, func() error {
 		_, err := s.api.PutChannel(t.Context(), name, json.RawMessage(spec), client.PutOptions{})
@@ -62,7 +62,7 @@ func (s *shop) put(t *testing.T, name, fields string) {
 }
 
 // retry gets over an election, which a busy machine can cause at any time.
-func (s *shop) retry(t *testing.T, what string, call func() error) {
+func (s *shop) retry(t testing.TB, what string, call func() error) {
 	eventually(t, what, func() error {
 		err := call()
 		if !client.Retryable(err) {
@@ -108,7 +108,7 @@ func (s *shop) events(kind, customer string, n int) []byte {
 const batchType = "application/cloudevents-batch+json"
 
 // send returns the last of n new events.
-func (s *shop) send(t *testing.T, channel, kind, customer string, n int) (last apitype.SentEvent) {
+func (s *shop) send(t testing.TB, channel, kind, customer string, n int) (last apitype.SentEvent) {
 	body := s.events(kind, customer, n)
 	s.retry(t, "send to "+channel, func() error {
 		result, err := s.api.Send(t.Context(), channel, body, batchType, client.SendOptions{Detail: true})
@@ -121,7 +121,7 @@ func (s *shop) send(t *testing.T, channel, kind, customer string, n int) (last a
 }
 
 // breakAll causes each kind of trouble, and waits until the cluster knows of it. It returns a dead letter's event.
-func (s *shop) breakAll(t *testing.T) (refund apitype.SentEvent) {
+func (s *shop) breakAll(t testing.TB) (refund apitype.SentEvent) {
 	s.billingRefuses.Store(true)
 	s.ciIsDown.Store(true)
 	s.shippingRefuses.Store(true)
@@ -136,7 +136,7 @@ func (s *shop) breakAll(t *testing.T) (refund apitype.SentEvent) {
 	return refund
 }
 
-func (s *shop) awaitEmitter(t *testing.T, channel, name string, ok func(apitype.Emitter) bool) {
+func (s *shop) awaitEmitter(t testing.TB, channel, name string, ok func(apitype.Emitter) bool) {
 	t.Helper()
 	eventually(t, "a state of "+channel+"/"+name, func() error {
 		e, err := s.api.Emitter(t.Context(), channel, name)
@@ -148,7 +148,7 @@ func (s *shop) awaitEmitter(t *testing.T, channel, name string, ok func(apitype.
 }
 
 // slowReplay starts a job for billing's dead letters of one type. At its rate it does not end during a test.
-func (s *shop) slowReplay(t *testing.T, kind string) (job apitype.Job) {
+func (s *shop) slowReplay(t testing.TB, kind string) (job apitype.Job) {
 	s.retry(t, "start a job", func() (err error) {
 		job, err = s.api.StartJob(t.Context(), apitype.JobRequest{
 			Kind: apitype.JobDeadLetters, Selector: apitype.Selector{Channel: "orders", Emitter: "billing", Type: kind}, Rate: "1/h",
