@@ -137,6 +137,9 @@ The exit code is 1 if the test fails.`,
 				p.field("answer", quoted(t.Response))
 				p.field("event", t.EventID)
 				p.field("took", fmt.Sprintf("%s, from %s", t.Took, t.Node))
+				if t.OK && t.EventID != "" {
+					p.say("", "The destination may still refuse other types than that of the test. See: penstock emitter show "+channel+"/"+name)
+				}
 			}), failed)
 		})
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")

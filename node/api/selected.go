@@ -92,7 +92,7 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 	if prob := checkAtMost(doomed.Counts.Selected, req.AtMost); prob != nil {
 		return none, prob
 	}
-	out, warnings := doomed.Counts, a.leftParked(ctx, s, "discard them with the state parked")
+	out, warnings := doomed.Counts, a.leftParked(ctx, s, "discard them with --state parked")
 	if req.DryRun {
 		out.Remaining = 0
 	} else if out, err = a.deps.DeadLetters.DiscardDoomed(ctx, act, cmp.Or(s.String(), "all"), doomed); err != nil {
@@ -128,7 +128,7 @@ func (a *backend) leftParked(ctx context.Context, s deadletter.Selector, remedy 
 	}
 	s.State = fsm.StateParked
 	if n := a.roughCount(ctx, s); n > 0 {
-		return []string{fmt.Sprintf("this leaves out %s, which are still pending; %s", words.Count(n, "parked event"), remedy)}
+		return []string{fmt.Sprintf("this leaves out %s, still pending; %s", words.Count(n, "parked event"), remedy)}
 	}
 	return nil
 }

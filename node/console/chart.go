@@ -99,7 +99,7 @@ func timeStat(now apitype.Rates, h apitype.History) stat {
 	if now.MeanSeconds == 0 {
 		return meanTime.stat(h, "Accepted to delivered", "–", "no recent delivery")
 	}
-	return meanTime.stat(h, "Accepted to delivered", brief(now.MeanSeconds), "mean · p99 "+brief(now.P99Seconds))
+	return meanTime.stat(h, "Accepted to delivered", brief(now.MeanSeconds), "mean · p99 ≤ "+brief(now.P99Seconds))
 }
 
 func oldestStat(now apitype.Rates, h apitype.History, waiter string) stat {

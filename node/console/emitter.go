@@ -159,6 +159,8 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 	}
 	if !result.OK {
 		n.Title, n.Tone = "The test has failed", "dead"
+	} else if result.EventID != "" {
+		n.Text += " The destination may still refuse other types than that of the test."
 	}
 	return n, err
 }

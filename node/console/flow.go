@@ -101,7 +101,7 @@ func (v *visit) noteOn(e apitype.Emitter) string {
 	rate := words.Rate(e.Recent.Delivered) + "/s"
 	switch {
 	case e.State == apitype.EmitterOK && e.Recent.P99Seconds > 0:
-		return rate + " · p99 " + brief(e.Recent.P99Seconds)
+		return rate + " · p99 ≤ " + brief(e.Recent.P99Seconds)
 	case e.State == apitype.EmitterOK:
 		return rate
 	case e.State == apitype.EmitterFailing && e.Recent.Failed > 0:

@@ -237,3 +237,8 @@ func TestAnOldBacklogAloneDoesNotMakeAnEmitterHeld(t *testing.T) {
 		})
 	}
 }
+
+func TestTheHeadlineDoesNotCallAFailingEmitterWell(t *testing.T) {
+	failing := []emitter{{Emitter: apitype.Emitter{State: apitype.EmitterFailing}}}
+	require.Equal(t, "Some attempts fail, but nothing needs you yet", headline(nil, failing, apitype.Totals{Channels: 1}))
+}

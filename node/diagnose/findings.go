@@ -182,7 +182,7 @@ func sourceFinding(s apitype.ChannelSource) apitype.Finding {
 }
 
 // headline answers "is anything wrong?" in one line.
-func headline(findings []apitype.Finding, t apitype.Totals) string {
+func headline(findings []apitype.Finding, all []emitter, t apitype.Totals) string {
 	emitters, others := map[string]bool{}, 0
 	for _, f := range findings {
 		if f.Emitter == "" {
@@ -194,6 +194,8 @@ func headline(findings []apitype.Finding, t apitype.Totals) string {
 	switch {
 	case len(findings) == 0 && t.Channels == 0:
 		return "Penstock is ready, and has no channel yet"
+	case len(findings) == 0 && slices.ContainsFunc(all, func(e emitter) bool { return e.State == apitype.EmitterFailing || e.State == apitype.EmitterDown }):
+		return "Some attempts fail, but nothing needs you yet"
 	case len(findings) == 0:
 		return "All is well"
 	case findings[0].Kind == noLeader.name || len(findings) == 1 && others == 1:

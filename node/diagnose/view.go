@@ -118,7 +118,7 @@ func (s *Service) Status(ctx context.Context, top int, consumer MayConsume) (api
 	}
 	out.Totals.Sources = len(sources)
 	findings := v.findings(out.Nodes, emitters, sources, groups.All)
-	out.Headline, out.Summary = headline(findings, out.Totals), summary(out.Nodes, out.Totals)
+	out.Headline, out.Summary = headline(findings, emitters, out.Totals), summary(out.Nodes, out.Totals)
 	out.Findings, out.MoreFindings = findings[:min(len(findings), maxFindings)], max(0, len(findings)-maxFindings)
 	slices.SortStableFunc(emitters, func(a, b emitter) int {
 		return cmp.Or(cmp.Compare(b.trouble(), a.trouble()), cmp.Compare(roughly(b.Recent.Delivered), roughly(a.Recent.Delivered)))
