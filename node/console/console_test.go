@@ -100,6 +100,28 @@ func TestALoginNeverLeadsToAnotherSite(t *testing.T) {
 	}
 }
 
+func TestALongSearchForAnIDSaysSoAndGoesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withAPI("ours", func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/v1/events/x" {
+				emptyAnswer(w, r)
+				return
+			}
+			select {
+			case <-r.Context().Done():
+				w.WriteHeader(http.StatusServiceUnavailable)
+			case <-time.After(5 * time.Second):
+				_, _ = io.WriteString(w, `{"events":[{"channel":"c"}]}`)
+			}
+		})
+		began := time.Now()
+		first := ask(c, "GET", "find?q=x", "", session(c))
+		require.Equal(t, findWithin, time.Since(began))
+		next := strings.TrimPrefix(first.Header.Get("Refresh"), "0; url=")
+		require.Contains(t, ask(c, "GET", next, "", session(c)).Header.Get("Location"), "event?channel=c")
+	})
+}
+
 // slowBrowser tells the test of each write.
 type slowBrowser struct {
 	http.ResponseWriter

@@ -2,11 +2,13 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"penstock/client"
 	"penstock/client/apitype"
@@ -17,6 +19,9 @@ func eventPage(channel string, p apitype.Position) string {
 	return link("event", "channel", channel, "position", p.String())
 }
 
+// findWithin is how long a search for an id may take before a page says that it goes on.
+const findWithin = 200 * time.Millisecond
+
 // find serves the search box. It takes an id, a webhook-id or a key, or terms such as type:order.paid.
 func (v *visit) find() error {
 	text := strings.TrimSpace(v.Param("q"))
@@ -24,7 +29,17 @@ func (v *visit) find() error {
 		redirect(v.w, link("events", pairs...))
 		return nil
 	}
-	found, err := v.api.Explain(v.ctx, text, "")
+	ctx := v.ctx
+	if v.Param("all") == "" && !fromOtherSite(v.r) { // the second request would hide that another site has begun this
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, findWithin)
+		defer cancel()
+	}
+	found, err := v.api.Explain(ctx, text, "")
+	if ctx.Err() != nil && v.ctx.Err() == nil { // the browser shows this page while it waits for the next
+		v.w.Header().Set("Refresh", "0; url="+v.With("all", "1"))
+		return v.show("find", "Searching the whole log…", findView{Text: text})
+	}
 	if err != nil && !client.NotFound(err) {
 		return err
 	}

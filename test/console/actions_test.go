@@ -145,6 +145,7 @@ func (s *story) searchAndTail(t *testing.T) {
 
 	b.fill("#search", sent.ID)
 	b.loads(func() { b.do(chromedp.Focus(chromedp.CSS("#search")), chromedp.KeyEvent(kb.Enter)) })
+	b.until(`location.pathname.endsWith("/event") && document.readyState == "complete"`) // a slow search has a page in between
 	b.shows("order.created "+sent.ID, "KB-220")
 }
 
