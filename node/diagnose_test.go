@@ -16,6 +16,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/words"
 )
 
 // incident is a node with the emitter orders/billing, and a destination whose answer the test chooses.
@@ -135,6 +136,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 		require.NotContains(t, e.Destination, "secret-path")
 		require.Equal(t, 502, e.LastFailure.Status)
 		require.Len(t, e.Findings, 1)
+		require.Contains(t, e.Findings[0].Consequence, "room for "+words.Seconds(*e.Backlog.CoversSeconds), "one answer has one forecast")
 
 		in.mend()
 		require.True(t, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Probe)

@@ -80,7 +80,7 @@ func selectionText(c command.JobStart) string {
 	shared := (&deadletter.Selector{Job: c}).String()
 	add(shared != "", shared)
 	add(c.FromIndex > 0, fmt.Sprint("from index ", c.FromIndex))
-	add(c.Interval > 0, fmt.Sprint("one event every ", time.Duration(c.Interval)))
+	add(c.Interval > 0, fmt.Sprint("one event every ", apitype.Duration(c.Interval)))
 	add(c.Force && !c.OnlyPoison, "poison too")
 	add(c.OnlyPoison, "only poison")
 	add(c.IgnoreFilter, "ignore_filter")

@@ -113,14 +113,21 @@ func (v *view) waiting(e *emitter) string {
 	if waited := v.waited(e); waited >= time.Second {
 		text += ", the oldest for " + words.Duration(waited)
 	}
-	left, grows := v.backlog(e).SecondsLeft()
-	if ofLog, ok := v.deps.Forecast.Log().SecondsLeft(); ok && grows {
-		left = min(left, ofLog)
-	}
+	left, grows := v.secondsLeft(e)
 	if !grows || e.State == apitype.EmitterFailing || e.State == apitype.EmitterSlowed || e.State == apitype.EmitterOK {
 		return text + "." // some events still leave, so the forecast would be too short
 	}
 	return text + ". At this rate there is room for " + words.Seconds(left) + "."
+}
+
+// secondsLeft returns how long an outage may last until the backlog or the log is full, whichever comes first.
+// It reports false if no events arrive.
+func (v *view) secondsLeft(e *emitter) (float64, bool) {
+	left, grows := v.backlog(e).SecondsLeft()
+	if ofLog, ok := v.deps.Forecast.Log().SecondsLeft(); ok && grows {
+		left = min(left, ofLog)
+	}
+	return left, grows
 }
 
 func verb(n uint64, singular, plural string) string {

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -98,6 +99,9 @@ func (s *Service) Emitter(ctx context.Context, channel, name string, consumer Ma
 		}
 	}
 	out.Backlog, out.Findings = new(v.backlog(&all[i]).Answer()), ranked(out.Findings)
+	if left, grows := v.secondsLeft(&all[i]); grows {
+		out.Backlog.CoversSeconds = new(math.Floor(left))
+	}
 	return out, true, nil
 }
 
