@@ -72,7 +72,7 @@ func (s *Service) History(ctx context.Context, series history.Series, span histo
 	now := s.deps.Cluster.Now().UTC()
 	from := now.Truncate(span.Step).Add(span.Step - span.Length)
 	return apitype.History{
-		From: from, To: now, Step: apitype.Duration(span.Step), Points: history.Merge(from, views...),
+		From: from, To: now, Step: apitype.Duration(span.Step), Points: history.Merge(from, now, views...),
 		Silent: silentOf(s.deps.Cluster.Members(), answers),
 	}
 }

@@ -167,9 +167,12 @@ func (r *Rings) Recent(now time.Time) (rows map[Series]Figures, seconds float64)
 	return rows, seconds
 }
 
+// sampleTime is the time that a node may take for a sample.
+const sampleTime = time.Second
+
 // Merge combines the views of several nodes from a time on. The counts of a step are those of the node that has watched
-// it longest.
-func Merge(from time.Time, views ...[]Step) []apitype.Point {
+// it longest. A step is left out while some nodes may still take its first sample, because their times would show as 0.
+func Merge(from, now time.Time, views ...[]Step) []apitype.Point {
 	steps := map[int64]Step{}
 	for _, step := range slices.Concat(views...) {
 		other := steps[step.At]
@@ -181,7 +184,7 @@ func Merge(from time.Time, views ...[]Step) []apitype.Point {
 	}
 	points := []apitype.Point{}
 	for _, step := range slices.SortedFunc(maps.Values(steps), func(a, b Step) int { return cmp.Compare(a.At, b.At) }) {
-		if at := time.Unix(step.At, 0).UTC(); !at.Before(from) {
+		if at := time.Unix(step.At, 0).UTC(); !at.Before(from) && now.Sub(at) >= Spans[0].Step+sampleTime {
 			points = append(points, apitype.Point{At: at, Rates: step.Rates(float64(step.Watched))})
 		}
 	}

@@ -32,7 +32,7 @@ func TestEachRingHasTheSameRateAndForgetsWhatIsOlderThanItsSpan(t *testing.T) {
 	r := new(Rings)
 	watch(r, noon, 8*24*time.Hour, Figures{Delivered: 50, Pending: 7, Timed: 50, Seconds: 1, P99: 0.25})
 	for i, span := range Spans {
-		points := Merge(noon, r.Steps(i, crm))
+		points := Merge(noon, noon.AddDate(1, 0, 0), r.Steps(i, crm))
 		require.Len(t, points, int(span.Length/span.Step), span.Name)
 		require.Equal(t, apitype.Rates{Delivered: 10, Pending: 7, MeanSeconds: 0.02, P99Seconds: 0.25}, points[1].Rates, span.Name)
 	}
@@ -45,8 +45,8 @@ func TestOtherNodesFillAGapAndOnlyTheOwnerKnowsTheTimes(t *testing.T) {
 	watch(other, noon.Add(3*time.Minute), time.Minute, Figures{})
 	busy := apitype.Rates{Delivered: 1, MeanSeconds: 0.2}
 	want := []apitype.Point{{At: noon, Rates: busy}, {At: noon.Add(time.Minute), Rates: busy}, {At: noon.Add(3 * time.Minute)}}
-	require.Equal(t, want, Merge(noon, owner.Steps(1, crm), other.Steps(1, crm)))
-	require.Equal(t, want, Merge(noon, other.Steps(1, crm), owner.Steps(1, crm)))
+	require.Equal(t, want, Merge(noon, noon.Add(time.Hour), owner.Steps(1, crm), other.Steps(1, crm)))
+	require.Equal(t, want, Merge(noon, noon.Add(time.Hour), other.Steps(1, crm), owner.Steps(1, crm)))
 }
 
 func TestASeriesThatDoesNotFitIsAGapAndNotIdle(t *testing.T) {
@@ -82,4 +82,13 @@ func TestTheFirstVersionOfTheFileStaysReadableAndDamageIsNoticed(t *testing.T) {
 		}
 		file[i] ^= 1
 	}
+}
+
+func TestAChartDoesNotFallToZeroBeforeTheOwnerHasTakenItsSample(t *testing.T) {
+	waiting := Figures{Oldest: 30}
+	owner, other := []Step{{At: 5, Watched: 5, Figures: waiting}}, []Step{{At: 5, Watched: 5}, {At: 10, Watched: 5}}
+	require.Len(t, Merge(time.Time{}, time.UnixMilli(15_010), owner, other), 1)
+	points := Merge(time.Time{}, time.Unix(16, 0), append(owner, Step{At: 10, Watched: 5, Figures: waiting}), other)
+	require.Len(t, points, 2)
+	require.EqualValues(t, 30, points[1].OldestSeconds)
 }

@@ -63,7 +63,7 @@ func (s *Sampler) Sample(ctx context.Context) {
 		s.counts = nil
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, sampleTime)
 	defer cancel()
 	next := sample{
 		Sampler: s, now: s.Now(), statuses: s.Statuses(ctx), rows: map[Series]Figures{}, sums: []Series{{}},
