@@ -45,6 +45,11 @@ var features = []feature{
 	{level: 4, name: "types at an emitter", key: "emitters.types"},
 	{level: 4, name: "filter", key: "emitters.filter"},
 	{level: 4, name: "draining", key: "emitters.draining"},
+	{level: 5, name: "split", key: "split"},
+	{level: 5, name: "type_from", key: "type_from"},
+	{level: 5, name: "webhook.mode", key: "emitters.webhook.mode"},
+	{level: 5, name: "inbound.hmac.timestamp_prefix", key: "inbound.hmac.timestamp_prefix"},
+	{level: 5, name: "inbound.hmac.timestamp_format", key: "inbound.hmac.timestamp_format"},
 }
 
 // feature has exactly one of key and value, or neither in the line of a command.

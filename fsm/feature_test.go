@@ -39,6 +39,9 @@ func TestFeaturesAreRefusedBelowTheirLevel(t *testing.T) {
 	}{
 		{2, command.DedupBound{Bytes: 1 << 30}, "the dedup bound needs feature level 2, but the cluster is at level 1"},
 		{3, putWebhook(`"tls":{}`), "webhook.tls needs feature level 3"},
+		{5, putWebhook(`"mode":"structured"`), "webhook.mode needs feature level 5"},
+		{5, command.ChannelPut{Spec: []byte(`{"name":"c","split":"/"}`)}, "split needs feature level 5"},
+		{5, command.ChannelPut{Spec: []byte(`{"name":"c","inbound":{"hmac":{"timestamp_prefix":"t="}}}`)}, "timestamp_prefix needs feature level 5"},
 		{3, putWebhook(`"TLS":{}`), "webhook.tls needs feature level 3"},
 		{3, putWebhook(`"url":"https://x.example/${env:A}"`), "a reference in webhook.url needs feature level 3"},
 	} {

@@ -9,6 +9,8 @@ channels:
     # on_key_failure: park         # park | skip: whether later events of a key wait for a failing event
     # source: /channels/orders     # CloudEvents source given to plain JSON
     # type: penstock.event         # CloudEvents type given to plain JSON
+    # type_from: ""                # a field that gives plain JSON its type, such as /status
+    # split: ""                    # an array whose elements are the events, such as /alerts; / is the whole body
     # types: []                    # accepted event types; empty accepts all
     # on_invalid: reject           # reject | poison: how to handle invalid events
     # dedup:

@@ -39,6 +39,12 @@ func (p *problems) pointer(path, pointer string) {
 	}
 }
 
+func (p *problems) optionalPointer(path, pointer string) {
+	if pointer != "" {
+		p.pointer(path, pointer)
+	}
+}
+
 // validPointer reports whether s is a non-empty JSON Pointer (RFC 6901).
 func validPointer(s string) bool {
 	for i := 0; i < len(s); i++ {

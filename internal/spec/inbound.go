@@ -54,11 +54,25 @@ type HMAC struct {
 	Prefix    string `json:"prefix,omitempty" yaml:"prefix"`       // before the signature, such as sha256=
 	Algorithm string `json:"algorithm,omitempty" yaml:"algorithm"` // sha256 (default) | sha512 | sha1
 	Encoding  string `json:"encoding,omitempty" yaml:"encoding"`   // hex (default) | base64
-	// TimestampHeader names a header with Unix seconds.
+	// TimestampHeader names a header with the timestamp.
 	TimestampHeader string `json:"timestamp_header,omitempty" yaml:"timestamp_header"`
+	// TimestampPrefix, such as t=, means that Header is a list whose part with this prefix is the timestamp.
+	TimestampPrefix string `json:"timestamp_prefix,omitempty" yaml:"timestamp_prefix"`
+	// TimestampFormat is never guessed, because an attacker could move digits between the timestamp and the body.
+	TimestampFormat string `json:"timestamp_format,omitempty" yaml:"timestamp_format"`
 	// Signed is the signed text, with the placeholders {timestamp} and {body}. The default is {body}.
 	Signed string `json:"signed,omitempty" yaml:"signed"`
 }
+
+// The values of inbound.hmac.timestamp_format. Empty means TimestampSeconds.
+const (
+	TimestampSeconds      = "seconds"
+	TimestampMilliseconds = "milliseconds"
+	TimestampRFC3339      = "rfc3339"
+)
+
+// Timed reports whether the sender signs a timestamp.
+func (h HMAC) Timed() bool { return h.TimestampHeader != "" || h.TimestampPrefix != "" }
 
 // Selector names one value of a request: a header, or a field of the body by its JSON Pointer.
 type Selector struct {
@@ -67,7 +81,7 @@ type Selector struct {
 }
 
 func (in *Inbound) signsTimestamp() bool {
-	return in.Scheme != SchemeGitHub && in.Scheme != SchemeShopify && (in.Scheme != SchemeHMAC || in.HMAC.TimestampHeader != "")
+	return in.Scheme != SchemeGitHub && in.Scheme != SchemeShopify && (in.Scheme != SchemeHMAC || in.HMAC.Timed())
 }
 
 // TimestampTolerance returns Tolerance or its default. It is 0 if the sender signs no timestamp.
@@ -150,15 +164,31 @@ func (h HMAC) validate(p *problems) {
 	if h.Encoding != "" {
 		p.oneOf("inbound.hmac.encoding", h.Encoding, "hex", "base64")
 	}
-	if h.TimestampHeader != "" {
-		p.headerName("inbound.hmac.timestamp_header", h.TimestampHeader)
-	}
+	h.validateTimestamp(p)
 	rest := strings.Replace(strings.Replace(h.Signed, "{body}", "", 1), "{timestamp}", "", 1)
 	switch {
 	case h.Signed != "" && !strings.Contains(h.Signed, "{body}"), strings.ContainsAny(rest, "{}"):
 		p.add("inbound.hmac.signed", "%.64q must have {body} once, may have {timestamp} once, and no other placeholder", h.Signed)
-	case strings.Contains(h.Signed, "{timestamp}") != (h.TimestampHeader != ""):
-		p.add("inbound.hmac.signed", "{timestamp} and timestamp_header need each other, because anyone can change an unsigned timestamp")
+	case strings.Contains(h.Signed, "{timestamp}") != h.Timed():
+		p.add("inbound.hmac.signed", "{timestamp} and timestamp_header or timestamp_prefix need each other, because anyone can change an unsigned timestamp")
+	}
+}
+
+func (h HMAC) validateTimestamp(p *problems) {
+	switch {
+	case h.TimestampHeader != "" && h.TimestampPrefix != "":
+		p.add("inbound.hmac", "has both timestamp_header and timestamp_prefix; keep one")
+	case h.TimestampHeader != "":
+		p.headerName("inbound.hmac.timestamp_header", h.TimestampHeader)
+	case h.TimestampPrefix != "" && strings.ContainsAny(h.TimestampPrefix+h.Prefix, ",;"):
+		p.add("inbound.hmac.timestamp_prefix", "makes the header a list, so neither it nor prefix may have a comma or a semicolon")
+	}
+	switch {
+	case h.TimestampFormat == "":
+	case !h.Timed():
+		p.add("inbound.hmac.timestamp_format", "has no effect without timestamp_header or timestamp_prefix")
+	default:
+		p.oneOf("inbound.hmac.timestamp_format", h.TimestampFormat, TimestampSeconds, TimestampMilliseconds, TimestampRFC3339)
 	}
 }
 

@@ -23,6 +23,14 @@ func TestUnusableKeysAndInboundPartsAreRefused(t *testing.T) {
 		{inbound + `scheme: hmac, hmac: {header: A}}`, "inbound.id: is required by exactly-once"},
 		{inbound + `scheme: hmac, hmac: {header: A, signed: "{id}.{body}"}}`, "no other placeholder"},
 		{inbound + `scheme: hmac, hmac: {header: A, timestamp_header: T}}`, "unsigned timestamp"},
+		{inbound + `scheme: hmac, hmac: {header: A, timestamp_prefix: t=}}`, "unsigned timestamp"},
+		{inbound + `scheme: hmac, hmac: {header: A, timestamp_prefix: t=, timestamp_header: T}}`, "keep one"},
+		{inbound + `scheme: hmac, hmac: {header: A, timestamp_prefix: t=, prefix: "v1,"}}`, "may have a comma"},
+		{inbound + `scheme: hmac, hmac: {header: A, timestamp_format: rfc3339}}`, "timestamp_format: has no effect"},
+		{inbound + `scheme: hmac, hmac: {header: A, timestamp_header: T, timestamp_format: ms}}`, `"ms" is not one of`},
+		{`order: none, split: alerts`, `split: "alerts" is not a JSON Pointer`},
+		{`order: none, type_from: status`, `type_from: "status" is not a JSON Pointer`},
+		{`order: none, emitters: [{name: e, kind: webhook, webhook: {url: "http://a/", mode: batch}}]`, `mode: "batch" is not one of`},
 	} {
 		channels, err := ParseYAML([]byte("channels: [{name: c, semantics: exactly-once, " + c.fields + "}]"))
 		require.NoError(t, err, c.fields)

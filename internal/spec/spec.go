@@ -38,6 +38,8 @@ type Channel struct {
 	Schema       RawJSON   `json:"schema,omitempty" yaml:"schema"`
 	IDFrom       []string  `json:"id_from,omitempty" yaml:"id_from"`
 	KeyFrom      []string  `json:"key_from,omitempty" yaml:"key_from"`
+	TypeFrom     string    `json:"type_from,omitempty" yaml:"type_from"` // replaces Type by a field of the data
+	Split        string    `json:"split,omitempty" yaml:"split"`         // the array whose elements are the events; "/" is the body
 	OnMissingKey string    `json:"on_missing_key,omitempty" yaml:"on_missing_key"`
 	Inbound      *Inbound  `json:"inbound,omitempty" yaml:"inbound"`
 	OnInvalid    string    `json:"on_invalid" yaml:"on_invalid"` // reject | poison
@@ -134,12 +136,20 @@ type Webhook struct {
 	Secrets []string          `json:"secrets,omitempty" yaml:"secrets"`
 	Timeout Duration          `json:"timeout" yaml:"timeout"`
 	Headers map[string]string `json:"headers,omitempty" yaml:"headers"`
+	// Mode is the CloudEvents mode for a single event. Empty means ModeBinary.
+	Mode string `json:"mode,omitempty" yaml:"mode"`
 	// DenyPrivate allows connections to public internet addresses only. It is off by default, because many
 	// destinations are inside a private network.
 	DenyPrivate bool `json:"deny_private,omitempty" yaml:"deny_private"`
 	// TLS is left out of the stored form when it is empty, because older nodes do not know the key.
 	TLS WebhookTLS `json:"tls,omitzero" yaml:"tls"`
 }
+
+// The values of webhook.mode.
+const (
+	ModeBinary     = "binary"     // attributes in headers, if they fit
+	ModeStructured = "structured" // the whole event as JSON in the body
+)
 
 // WebhookTLS holds references to PEM texts. CA replaces the system's root certificates. Cert and Key are the
 // client certificate.

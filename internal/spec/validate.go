@@ -126,6 +126,8 @@ func (c *Channel) validate(p *problems) error {
 	p.types("types", c.Types)
 	c.validateSchemas(p)
 	p.pointers("id_from", c.IDFrom)
+	p.optionalPointer("type_from", c.TypeFrom)
+	p.optionalPointer("split", c.Split)
 	c.validateKey(p)
 	c.validateInbound(p)
 	inRange(p, "dedup.window", c.Dedup.Window, minWindow, maxWindow)

@@ -118,6 +118,9 @@ func (w *Webhook) validate(p *problems, path string) {
 	w.validateURL(p, path+".url")
 	w.validateTLS(p, path+".tls")
 	inRange(p, path+".timeout", w.Timeout, Duration(1e6), maxTimeout)
+	if w.Mode != "" {
+		p.oneOf(path+".mode", w.Mode, ModeBinary, ModeStructured)
+	}
 	if len(w.Secrets) > 2 {
 		p.add(path+".secrets", "%d, more than 2 (the old and the new key)", len(w.Secrets))
 	}
