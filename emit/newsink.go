@@ -32,6 +32,8 @@ type SinkDeps struct {
 	Secrets webhook.Secrets
 	// DenyPrivate turns deny_private on for every webhook.
 	DenyPrivate bool
+	// Proxy is the way out for webhooks; nil means none.
+	Proxy *webhook.Proxy
 	// Scan is the interval of scheduled replays, a part of the repeat window.
 	Scan time.Duration
 	// FS is the file system of file emitters; nil means the real one.
@@ -70,7 +72,7 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
 		return webhook.New(webhook.Config{
 			Webhook: w, Network: deps.Network, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets,
-			RepeatWindow: e.RepeatWindow(deps.Scan).Duration(),
+			RepeatWindow: e.RepeatWindow(deps.Scan).Duration(), Proxy: deps.Proxy,
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
 		dir, err := deps.directoryOf(e)

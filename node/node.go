@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/emit/webhook"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
@@ -63,6 +64,7 @@ type Node struct {
 	machine *fsm.Machine // of storage, once it is open
 
 	secrets *secret.Store
+	proxy   *webhook.Proxy // nil without emitters.proxy
 	plugins *pluginhost.Host
 	sources *source.Service
 	running config.Config // the configuration including reloads; owned by reloads
@@ -115,6 +117,9 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		}
 	}()
 	if err = n.openAccess(); err != nil {
+		return n, err
+	}
+	if err = n.openProxy(); err != nil {
 		return n, err
 	}
 	if err = opts.CheckGossipKeys(cfg); err != nil { // before anything is made on disk

@@ -25,6 +25,9 @@ func (a *app) configCommand() *cobra.Command {
 			if _, err := access.Open(cfg.Access(a.getenv, nil)); err != nil {
 				return err
 			}
+			if _, err := cfg.WebhookProxy(); err != nil {
+				return err
+			}
 			if err := (node.Options{}).CheckGossipKeys(cfg); err != nil {
 				return err
 			}

@@ -1,12 +1,15 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
+	"time"
 
 	"penstock/internal/vnet"
 )
@@ -38,6 +41,28 @@ func (c conn) ReadFrom(r io.Reader) (int64, error) {
 type dialer struct {
 	network vnet.Network
 	*net.Dialer
+	proxy       *Proxy // nil for direct connections
+	denyPrivate bool
+	lookUp      func(ctx context.Context, network, host string) ([]netip.Addr, error)
+}
+
+// newDialer leaves the proxy's own address unchecked, because only the node's configuration can set it.
+func newDialer(cfg Config, timeout time.Duration) dialer {
+	d := dialer{
+		network: cmp.Or(cfg.Network, vnet.OS), Dialer: &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second},
+		proxy: cfg.Proxy, denyPrivate: cfg.Webhook.DenyPrivate, lookUp: net.DefaultResolver.LookupNetIP,
+	}
+	if d.denyPrivate && d.proxy == nil {
+		d.Control = denyPrivate
+	}
+	return d
+}
+
+func (d dialer) dial(ctx context.Context, address string) (net.Conn, error) {
+	if d.proxy != nil {
+		return d.tunnel(ctx, address)
+	}
+	return d.network.Dial(ctx, d.Dialer, address)
 }
 
 // with returns a dial function for net/http, with TLS unless config is nil. net/http lets a dial outlive its
@@ -46,7 +71,7 @@ func (d dialer) with(config *tls.Config) func(ctx context.Context, network, addr
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 		defer cancel()
-		c, err := d.network.Dial(ctx, d.Dialer, address)
+		c, err := d.dial(ctx, address)
 		if err == nil && config != nil {
 			c, err = d.handshake(ctx, c, config, address)
 		}

@@ -6,13 +6,11 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"sync"
 	"time"
 
 	"penstock/internal/spec"
-	"penstock/internal/vnet"
 )
 
 // rotationGrace is how long the previous TLS settings stay in use while the new ones are invalid. Certificate
@@ -49,10 +47,7 @@ type pool struct {
 
 func newPool(cfg Config, timeout time.Duration) *pool {
 	concurrency := cmp.Or(max(cfg.Concurrency, 0), 16)
-	dialer := dialer{cmp.Or(cfg.Network, vnet.OS), &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second}}
-	if cfg.Webhook.DenyPrivate {
-		dialer.Control = denyPrivate
-	}
+	dialer := newDialer(cfg, timeout)
 	return &pool{refs: cfg.Webhook.TLS, dialer: dialer, transport: &http.Transport{
 		DialContext:            dialer.with(nil),
 		MaxConnsPerHost:        concurrency,

@@ -16,6 +16,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 // Header names of a request, in the canonical form, to which net/http would otherwise convert them each time.
@@ -46,7 +47,7 @@ const (
 // request builds the request of one attempt, or returns the result that explains why it cannot. A batch of
 // several events is encoded into several, which the caller must hold until the attempt ends.
 func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*http.Request, *sink.Result) {
-	header, text := encode(b, several)
+	header, text := encode(b, t.mode, several)
 	for name, value := range t.headers {
 		header.Set(name, value)
 	}
@@ -131,13 +132,15 @@ func fitsBinaryMode(header http.Header) bool {
 	return size <= maxBinaryHeaderBytes && len(header) <= maxBinaryHeaders
 }
 
-// encode uses batch mode for several events. For one event it uses binary mode if possible, and otherwise
-// structured mode. The bytes depend only on the events.
-func encode(b *sink.Batch, several *body) (http.Header, []byte) {
+// encode uses batch mode for several events. For one event it uses binary mode if mode and the event allow
+// it, and otherwise structured mode. The bytes depend only on the events and on mode.
+func encode(b *sink.Batch, mode string, several *body) (http.Header, []byte) {
 	if !b.Several() {
 		e := &b.Deliveries[0].Event
-		if header := e.BinaryHeaders(); fitsBinaryMode(header) {
-			return header, e.Data
+		if mode != spec.ModeStructured {
+			if header := e.BinaryHeaders(); fitsBinaryMode(header) {
+				return header, e.Data
+			}
 		}
 		return http.Header{"Content-Type": {structuredType}}, e.AppendStructured(make([]byte, 0, e.StructuredSize()))
 	}

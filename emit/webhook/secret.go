@@ -26,6 +26,7 @@ type target struct {
 	keys      [][]byte
 	headers   map[string]string
 	window    []string
+	mode      string
 	transport *http.Transport
 	secrets   map[string]string // by reference, except those of TLS, which the destination never gets
 }
@@ -55,7 +56,7 @@ const redacted = "[redacted]"
 // resolve reads the secrets of one attempt. An error means that a secret is missing or unusable. The events
 // are not at fault, and the next rotation may fix it.
 func (s *Sink) resolve(ctx context.Context) (t target, err error) {
-	t.window = s.window
+	t.window, t.mode = s.window, s.spec.Mode
 	read := func(ref string) (string, error) {
 		value, err := s.secrets.Read(ctx, ref)
 		if t.secrets == nil {

@@ -1,6 +1,6 @@
 // Package webhook delivers batches over HTTP, signed according to Standard Webhooks. A batch of one event
-// uses CloudEvents binary mode, or structured mode if its headers would be too large or its data is itself a
-// CloudEvent. A batch of several uses batch mode, even if only one event is left to send.
+// uses CloudEvents binary mode. It uses structured mode if the spec says so, if its headers would be too large, or if
+// its data is itself a CloudEvent. A batch of several uses batch mode, even if only one event is left to send.
 //
 // Each request has these headers, in addition to those of CloudEvents and of the spec:
 //
@@ -14,7 +14,8 @@
 // Guarantees:
 //   - In binary mode, the body is the event's data byte for byte. The signature covers exactly the bytes
 //     sent.
-//   - Redirects are never followed. With deny_private, only public addresses are dialled.
+//   - Redirects are never followed. With deny_private, only public addresses are dialled, also through a proxy.
+//   - A proxy's refusal is a transient failure without a status. It names the proxy, but not its credentials.
 //   - A 2xx status is a success, even if reading the response body fails.
 //   - A failure reason never contains the URL, a secret or text from the response. The kept part of the response
 //     has no secret of the emitter.
@@ -22,7 +23,7 @@
 //   - Bytes behind an answer are dropped, and fail no later attempt.
 //   - Host names are resolved again at least once a minute, and after repeated failures.
 //
-// The package does not retry, and it ignores proxy settings in the environment.
+// The package does not retry, and reads no proxy settings from the environment.
 package webhook
 
 import (
@@ -53,6 +54,8 @@ type Config struct {
 	Webhook spec.Webhook
 	// Network defaults to vnet.OS.
 	Network vnet.Network
+	// Proxy is nil for direct connections.
+	Proxy *Proxy
 	// Concurrency bounds the connections. Default 16.
 	Concurrency int
 	// Classes are the emitter's overrides.
@@ -97,6 +100,7 @@ func New(cfg Config) (*Sink, error) {
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}
+	cfg.Proxy = cfg.Proxy.forHost(u.Hostname())
 	s.pool = newPool(cfg, s.timeout)
 	return s, nil
 }
@@ -118,7 +122,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	if fail != nil {
 		return *fail
 	}
-	resp, err := t.transport.RoundTrip(req) // unlike http.Client, this never follows a redirect
+	resp, err := s.pool.dialer.proxy.roundTrip(t.transport, req) // unlike http.Client, this never follows a redirect
 	s.pool.noteAttempt(err != nil || resp.StatusCode >= 300 && resp.StatusCode != http.StatusTooManyRequests)
 	if err != nil {
 		s.pool.closeIdle()         // the other connections may be dead too
@@ -178,6 +182,9 @@ func statusReason(status int) string {
 // networkReason describes a failed request. Viewers can read the reason but must not see payloads. So only
 // known kinds of errors keep their text: net/http quotes malformed responses, which may echo the request.
 func (s *Sink) networkReason(ctx context.Context, err error) string {
+	if refused, ok := errors.AsType[*proxyError](err); ok {
+		return refused.Error()
+	}
 	if errors.Is(context.Cause(ctx), errTimeout) {
 		return fmt.Sprintf("no answer within %s", s.timeout)
 	}

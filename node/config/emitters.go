@@ -1,10 +1,13 @@
 package config
 
 import (
+	"fmt"
+	"net/netip"
 	"path/filepath"
 	"regexp"
 	"strings"
 
+	"penstock/emit/webhook"
 	"penstock/internal/secret"
 )
 
@@ -14,6 +17,8 @@ type Emitters struct {
 	SecretEnv   []string `yaml:"secret_env" reload:"true" sample:"PENSTOCK_SECRET_*" doc:"variables that channels may use as secrets; a final * matches any ending"`
 	FileDirs    []string `yaml:"file_dirs" sample:"# /srv/archive" doc:"directories below which file emitters may write, besides the data directory; empty allows all"`
 	DenyPrivate bool     `yaml:"deny_private" doc:"webhooks may connect to public internet addresses only, regardless of their spec"`
+	Proxy       string   `yaml:"proxy" sample:"# http://proxy.example:3128" doc:"HTTP proxy for webhooks; with a password, a reference to the whole URL"`
+	NoProxy     []string `yaml:"no_proxy" sample:"# internal.example" doc:"domains, addresses and networks that webhooks reach without the proxy"`
 }
 
 // defaultEmitters leaves out /run/secrets, because Kubernetes mounts the service account's token there.
@@ -40,6 +45,46 @@ func (k *checker) emitters() {
 			k.bad("emitters.secret_env", name, "want names of variables, or prefixes followed by *")
 		}
 	}
+	k.proxy()
+}
+
+// noProxyPattern matches the characters of a domain.
+var noProxyPattern = regexp.MustCompile(`^\.?[\w-]+(\.[\w-]+)*$`)
+
+func (k *checker) proxy() {
+	for _, entry := range k.Emitters.NoProxy {
+		_, notNetwork := netip.ParsePrefix(entry)
+		if _, notAddress := netip.ParseAddr(entry); notNetwork != nil && notAddress != nil && !noProxyPattern.MatchString(entry) {
+			k.bad("emitters.no_proxy", entry, "want domains, IP addresses or networks such as 10.0.0.0/8, without a port or *")
+		}
+	}
+	const key = "emitters.proxy"
+	switch address := k.Emitters.Proxy; {
+	case address == "" || reference.MatchString(address):
+	case strings.Contains(address, "@"): // bad would show the password
+		k.errs = append(k.errs, &Fault{Where: k.origins[key].where, Key: key, Value: "REDACTED",
+			Allowed: "a URL with credentials must be a reference, ${file:/path} or ${env:NAME}, to the whole URL"})
+	default:
+		if _, err := webhook.ParseProxy(address, nil); err != nil {
+			k.bad(key, address, err.Error())
+		}
+	}
+}
+
+// WebhookProxy reads emitters.proxy and the secret behind it. It returns nil if there is no proxy.
+func (c *Config) WebhookProxy() (*webhook.Proxy, error) {
+	if c.Emitters.Proxy == "" {
+		return nil, nil
+	}
+	address, err := secret.Resolve(c.Emitters.Proxy)
+	if err != nil {
+		return nil, fmt.Errorf("emitters.proxy: %w", err)
+	}
+	proxy, err := webhook.ParseProxy(address, c.Emitters.NoProxy)
+	if err != nil {
+		return nil, fmt.Errorf("emitters.proxy: %w", err)
+	}
+	return proxy, nil
 }
 
 // SecretPolicy returns the secrets that channels may use. It reserves every secret that the configuration

@@ -1,0 +1,202 @@
+package webhook
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink"
+	"penstock/emit/sink/sinktest"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
+)
+
+// testProxy leads every tunnel to one receiver, unless refuse handles the request.
+type testProxy struct {
+	address string
+	refuse  func(http.ResponseWriter, *http.Request) bool
+
+	mu    sync.Mutex
+	asked []string
+}
+
+func newTestProxy(t *testing.T, to *receiver, refuse func(http.ResponseWriter, *http.Request) bool) *testProxy {
+	p, network := &testProxy{refuse: refuse}, bubble.Network(t)
+	p.address = bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		p.mu.Lock()
+		p.asked = append(p.asked, r.Method+" "+r.RequestURI)
+		p.mu.Unlock()
+		if p.refuse != nil && p.refuse(w, r) {
+			return
+		}
+		far, err := network.Dial(r.Context(), &net.Dialer{}, to.Listener.Addr().String())
+		if err != nil {
+			return
+		}
+		near, _, _ := http.NewResponseController(w).Hijack()
+		_, _ = io.WriteString(near, "HTTP/1.0 200 Connection established\r\n\r\n")
+		go pipe(far, near)
+		pipe(near, far)
+	})).Listener.Addr().String()
+	return p
+}
+
+func pipe(to, from net.Conn) {
+	_, _ = io.Copy(to, from)
+	_ = to.Close()
+}
+
+func (p *testProxy) requests() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return append([]string(nil), p.asked...)
+}
+
+func through(t *testing.T, address string, except ...string) func(*Config) {
+	proxy, err := ParseProxy("http://user:hunter%402@"+address, except)
+	require.NoError(t, err)
+	return func(c *Config) { c.Proxy = proxy }
+}
+
+var proxyCredentials = base64.StdEncoding.EncodeToString([]byte("user:hunter@2"))
+
+func deliverOne(t *testing.T, s *Sink) sink.Result {
+	return s.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`))
+}
+
+func TestQ28AttemptsShareOneTunnelAndTheDestinationGetsNoCredentialsOfTheProxy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newReceiver(t)
+		p := newTestProxy(t, r, func(_ http.ResponseWriter, r *http.Request) bool {
+			return r.Header.Get("Proxy-Authorization") != "Basic "+proxyCredentials
+		})
+		s := newSink(t, "http://hooks.example/path?key=1", through(t, p.address))
+		for range 3 {
+			require.True(t, deliverOne(t, s).OK)
+		}
+		require.Empty(t, r.last(t).header.Get("Proxy-Authorization"))
+		require.Equal(t, []string{"CONNECT hooks.example:80"}, p.requests())
+
+		r.mu.Lock()
+		r.answer = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusGone) }
+		r.mu.Unlock()
+		require.Equal(t, http.StatusGone, deliverOne(t, s).Status)
+	})
+}
+
+func TestQ28TLSRunsInsideTheTunnelAndChecksTheDestinationsName(t *testing.T) {
+	r := &receiver{Server: bubble.UnstartedServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))}
+	r.Config.ErrorLog = log.New(io.Discard, "", 0)
+	r.StartTLS()
+	t.Setenv("PENSTOCK_TEST_CA", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: r.Certificate().Raw})))
+	p := newTestProxy(t, r, nil)
+	at := func(url string) sink.Result {
+		return deliverOne(t, newSink(t, url, through(t, p.address), func(c *Config) {
+			c.Webhook.TLS.CA, c.Webhook.Timeout = "${env:PENSTOCK_TEST_CA}", spec.Duration(time.Minute)
+		}))
+	}
+	require.True(t, at("https://example.com/").OK)
+	require.Contains(t, at("https://other.example/").Reason, "not valid for its host name")
+	require.Equal(t, []string{"CONNECT example.com:443", "CONNECT other.example:443"}, p.requests())
+}
+
+func TestQ28AFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
+	answer := func(status int) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			http.Error(w, r.Header.Get("Proxy-Authorization"), status)
+		}
+	}
+	hang := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+	for _, c := range []struct {
+		fault   http.HandlerFunc
+		timeout time.Duration
+		want    string
+	}{
+		{answer(407), time.Second, "answered CONNECT with 407 Proxy Authentication Required"},
+		{answer(403), time.Second, "answered CONNECT with 403"},
+		{answer(502), time.Second, "answered CONNECT with 502"},
+		{hang, time.Second, "within"},
+		{hang, time.Minute, "did not open a tunnel within 10s"},
+		{func(w http.ResponseWriter, _ *http.Request) {
+			c, _, _ := http.NewResponseController(w).Hijack()
+			fmt.Fprintln(c, proxyCredentials)
+			_ = c.Close()
+		}, time.Second, "did not send a valid HTTP response"},
+		{nil, time.Second, "cannot be reached"},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			r, address := newReceiver(t), bubble.FreeAddr(t)
+			if c.fault != nil {
+				address = newTestProxy(t, r, func(w http.ResponseWriter, r *http.Request) bool { c.fault(w, r); return true }).address
+			}
+			result := deliverOne(t, newSink(t, r.URL, through(t, address), func(cfg *Config) {
+				cfg.Classes, cfg.Webhook.Timeout = map[string]string{"4xx": "permanent", "5xx": "permanent"}, spec.Duration(c.timeout)
+			}))
+			require.Equal(t, sink.Result{Class: delivery.ClassTransient, Reason: result.Reason}, result)
+			require.True(t, strings.HasPrefix(result.Reason, "nothing was sent: the proxy "+address+" "), result.Reason)
+			require.Contains(t, result.Reason, c.want)
+			require.NotRegexp(t, "hunter|"+proxyCredentials, result.Reason)
+			require.Empty(t, r.all())
+		})
+	}
+}
+
+func TestQ28WithDenyPrivateTheProxyIsAskedOnlyForCheckedAddresses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newReceiver(t)
+		p := newTestProxy(t, r, func(w http.ResponseWriter, r *http.Request) bool {
+			if r.Host == "1.1.1.1:80" {
+				w.WriteHeader(http.StatusBadGateway)
+			}
+			return r.Host == "1.1.1.1:80"
+		})
+		resolvingTo := func(addresses ...string) sink.Result {
+			s := newSink(t, "http://hooks.example/", through(t, p.address), func(c *Config) { c.Webhook.DenyPrivate = true })
+			s.pool.dialer.lookUp = func(context.Context, string, string) (ips []netip.Addr, _ error) {
+				for _, a := range addresses {
+					ips = append(ips, netip.MustParseAddr(a))
+				}
+				return ips, nil
+			}
+			s.pool.transport.DialContext = s.pool.dialer.with(nil)
+			return deliverOne(t, s)
+		}
+		require.Contains(t, resolvingTo("10.0.0.1", "::ffff:169.254.169.254").Reason, "deny_private")
+		require.Empty(t, p.requests())
+		require.True(t, resolvingTo("2606:4700::1111", "127.0.0.1", "::ffff:1.1.1.1").OK)
+		require.Equal(t, []string{"CONNECT 1.1.1.1:80", "CONNECT [2606:4700::1111]:80"}, p.requests())
+
+		direct := newSink(t, r.URL, through(t, p.address, "127.0.0.0/8"), func(c *Config) { c.Webhook.DenyPrivate = true })
+		require.NotNil(t, direct.pool.dialer.Control, "an exception from the proxy is none from deny_private")
+	})
+}
+
+func TestQ28OnlyTheListedDestinationsPassTheProxyBy(t *testing.T) {
+	p, err := ParseProxy("https://proxy.example", []string{"Internal.example", ".corp", "10.0.0.0/8", "::1", "0.1"})
+	require.NoError(t, err)
+	require.Equal(t, "proxy.example:443", p.Address())
+	for host, direct := range map[string]bool{
+		"internal.example": true, "a.INTERNAL.example.": true, "x.corp": true, "10.1.2.3": true, "::1": true,
+		"notinternal.example": false, "internal.example.com": false, "11.0.0.1": false, "localhost": false,
+	} {
+		require.Equal(t, direct, p.forHost(host) == nil, host)
+	}
+	for _, wrong := range []string{"", "proxy:3128", "socks5://u:hunter@proxy", "http://u:hunter/2@proxy", "http://u:1#hunter@proxy"} {
+		_, err := ParseProxy(wrong, nil)
+		require.Error(t, err, wrong)
+		require.NotContains(t, err.Error(), "hunter")
+	}
+}
