@@ -66,9 +66,7 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 	if refused != nil {
 		return nil, refused
 	}
-	over := func() error {
-		return tooLarge(limit, "the %s is larger than the limit of %d bytes after decompression", what, limit)
-	}
+	over := overLimit(what, limit)
 	most := limit
 	if encoding != "" {
 		most += compressedSlack - 1 // read goes one byte past the limit
@@ -97,6 +95,26 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 // ReadRaw reads a body of at most lim.BodyBytes, without decompressing it. Errors are as for ParseHTTP.
 func ReadRaw(body io.Reader, lim Limits) ([]byte, error) {
 	return readBody(nil, body, lim.WithDefaults().BodyBytes, "body")
+}
+
+// Decompress undoes the Content-Encoding of wire, which ReadRaw has read from body. It returns wire itself if there is
+// no encoding. Errors are as for ParseHTTP.
+func Decompress(h http.Header, wire []byte, body io.Reader, lim Limits) ([]byte, error) {
+	encoding, refused := contentEncoding(h)
+	switch {
+	case refused != nil:
+		return nil, refused
+	case encoding == "":
+		return wire, nil
+	}
+	limit := lim.WithDefaults().BodyBytes
+	return inflate(encoding, wire, limit, overLimit("body", limit), growOf(body), workOf(body))
+}
+
+func overLimit(what string, limit int) func() error {
+	return func() error {
+		return tooLarge(limit, "the %s is larger than the limit of %d bytes after decompression", what, limit)
+	}
 }
 
 // smallBody limits the output and the window of the first, cheap attempt to decompress.

@@ -3,6 +3,7 @@ package event
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -103,6 +104,17 @@ func (e *Event) SetKey(key string) bool {
 	}
 	e.Extensions = slices.DeleteFunc(slices.Clone(e.Extensions), func(x Extension) bool { return x.Name == ExtensionKey })
 	return e.addExtension(ExtensionKey, attributeOrHash(key), ExtensionString) == nil
+}
+
+// SetType sets the type. It changes nothing and returns the reason if the value is not a valid attribute.
+func (e *Event) SetType(value string) error {
+	if value == "" {
+		return errors.New("must not be empty")
+	}
+	if refused := e.setAttribute("type", value, ExtensionString, new(attributeSet)); refused != nil {
+		return errors.New(refused.Reason)
+	}
+	return nil
 }
 
 func attributeOrHash(value string) string {

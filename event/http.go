@@ -16,11 +16,14 @@ import (
 //	any type, with ce-* headers          one CloudEvent, binary mode; the body is its data
 //	application/json, any +json          one event whose data is the whole body, of any JSON type
 //	application/x-ndjson                 one event per line; empty lines are skipped
+//	text/plain                           the same, with the line's text as data
 //
-// The last two modes take source and type from the headers Penstock-Source and Penstock-Type (or ce-source
+// With def.Split, a plain JSON body gives one event for each element of an array instead.
+//
+// The last three modes take source and type from the headers Penstock-Source and Penstock-Type (or ce-source
 // and ce-type), or else from def. With an Idempotency-Key K, the ids are K/ordinal. Otherwise they come from
 // newID, and ServerID is set. The key is ignored for CloudEvents and with IDFromData. Penstock-Key (or
-// ce-partitionkey) is the order key of all events in these two modes.
+// ce-partitionkey) is the order key of all events in these three modes.
 //
 // On any error no events are returned. An invalid request yields an *Error. Other errors come from body,
 // including its Allocator and Worker methods. The events' Data slices share one buffer.
@@ -31,7 +34,8 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 		return nil, refused
 	}
 	limit, what := lim.BodyBytes, "body"
-	if m != modeBatch && m != modeNDJSON && lim.EventBytes < limit { // the body is one event
+	oneEvent := m == modeBinary || m == modeStructured || m == modeJSON && def.Split == ""
+	if oneEvent && lim.EventBytes < limit {
 		limit, what = lim.EventBytes, "event"
 	}
 	b, err := readBody(h, body, limit, what)
@@ -49,22 +53,23 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 		events, refused = parseStructured(b, lim)
 	case modeBatch:
 		events, refused = parseBatch(b, lim, &pauses{work: workOf(body)})
-	case modeJSON, modeNDJSON:
+	default:
 		var w *wrapper
 		if w, refused = newWrapper(h, def, newID); refused != nil {
 			break
 		}
-		if m == modeJSON {
+		if oneEvent {
 			events, refused = w.whole(b, contentType, lim)
 			break
 		}
-		most := min(bytes.Count(b, []byte{'\n'})+1, lim.Events)
-		if added := most * (w.base.StructuredSize() + len(w.key)); added > cheapWrapping {
-			if err := workOf(body)(added); err != nil {
-				return nil, err
-			}
+		if m == modeJSON {
+			events, err = w.elements(b, def.Split, lim, &pauses{work: workOf(body)})
+		} else {
+			events, err = w.lines(b, m, lim, &pauses{work: workOf(body)})
 		}
-		events, refused = w.lines(b, most, lim, &pauses{work: workOf(body)})
+		if err != nil {
+			return nil, err
+		}
 	}
 	if refused != nil {
 		return nil, refused
@@ -179,7 +184,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 // lines take far more time and memory than the size of their body suggests.
 const cheapWrapping = 256 << 10
 
-// wrapper turns plain JSON into events.
+// wrapper turns plain JSON and text into events.
 type wrapper struct {
 	base  Event // what all events of the request share
 	key   string
@@ -239,13 +244,24 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 	return []Event{w.wrap(b, contentType, 0)}, nil
 }
 
+// copied returns the size of the attributes of which each event gets its own copy.
+func (w *wrapper) copied() int { return len(w.base.Source) + len(w.base.Type) + len(w.base.OrderKey()) }
+
+// payFor asks the Worker before the wrapper makes up to n events.
+func (w *wrapper) payFor(n int, work func(int) error) error {
+	if added := n * (w.base.StructuredSize() + len(w.key)); added > cheapWrapping {
+		return work(added)
+	}
+	return nil
+}
+
 // lines wraps each non-blank line as an event. The event size limit applies to each line.
-//
-// Each event is stored with its own copy of the source, type and key. These copies have a limit too, because
-// long headers could otherwise turn a body of 20 KB into a request of 80 MB.
-func (w *wrapper) lines(b []byte, most int, lim Limits, pause *pauses) ([]Event, *Error) {
-	events := make([]Event, 0, most)
-	copied, maxCopied := len(w.base.Source)+len(w.base.Type)+len(w.base.OrderKey()), max(lim.BodyBytes, DefaultBodyBytes)
+func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, error) {
+	most := min(bytes.Count(b, []byte{'\n'})+1, lim.Events)
+	if err := w.payFor(most, pause.work); err != nil {
+		return nil, err
+	}
+	events, copied := make([]Event, 0, most), w.copied()
 	for start := 0; start < len(b); {
 		end := len(b)
 		if n := bytes.IndexByte(b[start:], '\n'); n >= 0 {
@@ -254,22 +270,24 @@ func (w *wrapper) lines(b []byte, most int, lim Limits, pause *pauses) ([]Event,
 		from, to := trimSpace(b, start, end, pause)
 		if from < to {
 			ordinal := len(events)
-			if ordinal >= lim.Events {
-				return nil, tooLarge(lim.Events, "more than the limit of %d events in one request", lim.Events).at(b, from)
+			if m == modeText { // its white space is data
+				from, to = start, withoutCR(b, end)
+			}
+			if refused := lim.roomFor(ordinal+1, copied); refused != nil {
+				return nil, refused.at(b, from)
 			}
 			if to-from > lim.EventBytes {
 				return nil, tooLarge(lim.EventBytes, "the line is larger than the limit of %d bytes for an event", lim.EventBytes).
 					at(b, from).of(ordinal)
 			}
-			if (ordinal+1)*copied > maxCopied {
-				return nil, tooLarge(maxCopied, "the key, source and type, repeated for each line, exceed the limit of %d bytes; "+
-					"send fewer lines in one request", maxCopied).at(b, from)
-			}
 			line := b[from:to:to]
-			if bad := checkJSON(line, lim.Depth); bad != nil {
+			if m == modeText {
+				events = append(events, w.textLine(line, ordinal))
+			} else if bad := checkJSON(line, lim.Depth); bad != nil {
 				return nil, refuse(BadEvent, "", "%s", bad.reason).at(b, from+bad.at).of(ordinal)
+			} else {
+				events = append(events, w.wrap(line, "application/json", ordinal))
 			}
-			events = append(events, w.wrap(line, "application/json", ordinal))
 		}
 		pause.after(to - from + 1)
 		start = end + 1

@@ -235,7 +235,7 @@ func TestContentTypeDecidesTheMode(t *testing.T) {
 		kind ErrorKind
 	}{
 		{header(), UnsupportedType},
-		{header("Content-Type", "text/plain"), UnsupportedType},
+		{header("Content-Type", "text/csv"), UnsupportedType},
 		{header("Content-Type", "application/x-www-form-urlencoded"), UnsupportedType},
 		{header("Content-Type", "application/cloudevents+avro"), UnsupportedType},
 		{header("Content-Type", "application/cloudevents-batch+avro"), UnsupportedType},

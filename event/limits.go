@@ -4,8 +4,8 @@ import "time"
 
 // Limits bound one ingest request. A zero field means its default. They are documented in docs/reference/events.md.
 type Limits struct {
-	// EventBytes bounds one event as the producer sent it: the line (NDJSON), the body (JSON, binary mode),
-	// the JSON object (structured and batch mode). Default 1 MiB.
+	// EventBytes bounds one event as the producer sent it: the line (NDJSON, text), the body (JSON, binary mode),
+	// the element (Split), the JSON object (structured and batch mode). Default 1 MiB.
 	EventBytes int
 	// BodyBytes bounds the body of a request after decompression. Default 4 MiB.
 	BodyBytes int
@@ -53,6 +53,20 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
+// roomFor refuses a request that would become more than the limit of events. Each event is stored with its own copy of
+// some attributes, of copied bytes. These copies have a limit too, because long headers could otherwise turn a body of
+// 20 KB into a request of 80 MB.
+func (l Limits) roomFor(events, copied int) *Error {
+	if events > l.Events {
+		return tooLarge(l.Events, "more than the limit of %d events in one request", l.Events)
+	}
+	if most := max(l.BodyBytes, DefaultBodyBytes); events*copied > most {
+		return tooLarge(most, "the key, source and type, repeated for each event, exceed the limit of %d bytes; "+
+			"send fewer events in one request", most)
+	}
+	return nil
+}
+
 // Defaults holds the attributes for plain JSON if the request does not set them.
 type Defaults struct {
 	Source, Type string
@@ -60,4 +74,6 @@ type Defaults struct {
 	Time time.Time
 	// IDFromData means that the channel derives ids from the data, so Idempotency-Key is ignored.
 	IDFromData bool
+	// Split is empty, or the valid JSON Pointer of an array whose elements are the events. It may be SplitRoot.
+	Split string
 }

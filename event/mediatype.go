@@ -64,9 +64,10 @@ const (
 	modeBatch
 	modeJSON
 	modeNDJSON
+	modeText
 )
 
-const accepted = "application/json, application/x-ndjson, application/cloudevents+json, application/cloudevents-batch+json, " +
+const accepted = "application/json, application/x-ndjson, text/plain, application/cloudevents+json, application/cloudevents-batch+json, " +
 	"or any type with the ce-* headers of CloudEvents binary mode"
 
 // contentMode decides by Content-Type first, then by the presence of ce-* headers. ce-source, ce-type and
@@ -108,11 +109,13 @@ func contentMode(h http.Header) (mode, string, *Error) {
 		m = modeJSON
 	case media.isNDJSON():
 		m = modeNDJSON
+	case media.name == "text/plain":
+		m = modeText
 	default:
 		return 0, "", refuse(UnsupportedType, "Content-Type", "%q is not supported; send %s", shown(media.name), accepted)
 	}
 	if !media.isUTF8() {
-		return 0, "", refuse(UnsupportedType, "Content-Type", "charset %q is not supported; JSON is UTF-8", shown(media.charset))
+		return 0, "", refuse(UnsupportedType, "Content-Type", "charset %q is not supported; send UTF-8", shown(media.charset))
 	}
 	return m, raw, nil
 }

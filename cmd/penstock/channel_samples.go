@@ -146,13 +146,15 @@ func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, 
 	if ch.Inbound == nil {
 		return producerSamples(ch, h, body), nil
 	}
-	e := inbound.Request{Header: h, Body: body, Received: time.Now()}.Message(ch).Event(event.Limits{}, uuid.NewString)
-	return []sample{{event: e, policy: intake.KeepInvalid}}, nil
+	var all []sample
+	for _, e := range (inbound.Request{Header: h, Body: body, Received: time.Now()}).Message(ch).Events(event.Limits{}, uuid.NewString) {
+		all = append(all, sample{event: e, policy: intake.KeepInvalid})
+	}
+	return all, nil
 }
 
 func producerSamples(ch *spec.Channel, h http.Header, body []byte) (all []sample) {
-	defaults := event.Defaults{Source: ch.Source, Type: ch.Type, Time: time.Now(), IDFromData: len(ch.IDFrom) > 0}
-	events, err := event.ParseHTTP(h, bytes.NewReader(body), event.Limits{}, defaults, uuid.NewString)
+	events, err := event.ParseHTTP(h, bytes.NewReader(body), event.Limits{}, intake.Defaults(ch, time.Now()), uuid.NewString)
 	if err != nil {
 		return []sample{{refusal: err}}
 	}

@@ -340,6 +340,8 @@ paths:
             schema: {}
           application/x-ndjson:
             schema: {}
+          text/plain:
+            schema: {}
       responses:
         2XX:
           content:
@@ -385,6 +387,21 @@ paths:
       security:
         - token: []
   /v1/channels/{channel}/inbound:
+    get:
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+      responses:
+        2XX:
+          content:
+            text/plain:
+              schema: {}
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
     post:
       parameters:
         - in: path
@@ -3239,7 +3256,11 @@ components:
           items:
             $ref: '#/components/schemas/SpecSource'
           type: array
+        split:
+          type: string
         type:
+          type: string
+        type_from:
           type: string
         types:
           items:
@@ -3321,7 +3342,11 @@ components:
           type: string
         signed:
           type: string
+        timestamp_format:
+          type: string
         timestamp_header:
+          type: string
+        timestamp_prefix:
           type: string
       type: object
     SpecInbound:
@@ -3405,6 +3430,8 @@ components:
           additionalProperties:
             type: string
           type: object
+        mode:
+          type: string
         secrets:
           items:
             type: string

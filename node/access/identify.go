@@ -27,9 +27,14 @@ func (g *Authorizer) Identify(r *http.Request) (Actor, error) {
 }
 
 // Recognize is Identify for uses that must be cheap and need no role. It never waits, and treats an OIDC token
-// that this node has not verified yet as anonymous.
+// that this node has not verified yet as anonymous. It takes Basic auth too, so that a flood of strangers does not
+// crowd out such a producer. It must never decide a role.
 func (g *Authorizer) Recognize(r *http.Request) Actor {
-	actor, _ := g.identify(r, func(token, _ string) (*oidc.Identity, error) {
+	withToken, err := g.asBearer(r)
+	if err != nil {
+		return anonymousActor(r)
+	}
+	actor, _ := g.identify(withToken, func(token, _ string) (*oidc.Identity, error) {
 		if id, ok := g.verifier.Cached(token); ok {
 			return id, nil
 		}

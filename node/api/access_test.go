@@ -146,6 +146,7 @@ var mayDo = map[string]string{
 	"PUT /v1/cluster/dedup":                                   "operator admin",
 	"GET /metrics":                                            "viewer operator admin",
 	"POST /v1/channels/{channel}/inbound":                     "everybody",
+	"GET /v1/channels/{channel}/inbound":                      "everybody",
 	"GET /healthz":                                            "everybody",
 	"GET /readyz":                                             "everybody",
 }

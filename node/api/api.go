@@ -135,7 +135,7 @@ func (a *API) Longest() time.Duration { return a.timeout() + maxTailWait + maxTa
 // ?timeout=.
 func New(timeout time.Duration, deps Deps) *API {
 	a := &API{
-		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores)},
+		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores, deps.Machine)},
 		answers: rate.NewLimiter(5, 20), pages: newPageSlots(),
 	}
 	a.SetTimeout(timeout)

@@ -49,7 +49,11 @@ func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err erro
 		c.Actor = c.auth.Recognize(q)
 		return ctx, nil
 	}
-	if c.Actor, err = c.auth.Identify(q); err != nil {
+	identify := c.auth.Identify
+	if r.door == forProducers {
+		identify = c.auth.IdentifyBasic
+	}
+	if c.Actor, err = identify(q); err != nil {
 		return ctx, err
 	}
 	if err := c.allowed(); err != nil {
@@ -83,13 +87,15 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 		}
 		a.notAllowed(err).write(w)
 	case errors.Is(err, access.ErrUnavailable):
-		a.metrics.refusals.WithLabelValues("unverified").Inc()
-		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "token not verified", err.Error()).notCommitted().write(w)
+		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, titleUnverified, err.Error()).notCommitted().write(w)
 	default:
-		a.metrics.refusals.WithLabelValues("unauthorized").Inc()
 		w.Header().Set("WWW-Authenticate", `Bearer realm="penstock"`)
 		detail := "this route needs " + r.need.String() + ": Authorization: Bearer TOKEN, " +
 			"with a token from this node's token file or a JWT from its auth.issuer"
+		if r.door == forProducers && !access.FromBrowser(q) { // a browser would ask its user for a password
+			w.Header().Add("WWW-Authenticate", `Basic realm="penstock"`)
+			detail += "; the token may also be the password of Basic auth"
+		}
 		if reason, ok := strings.CutPrefix(err.Error(), access.ErrUnknown.Error()+": "); ok {
 			detail = reason
 		}
@@ -102,7 +108,6 @@ func unauthorized(detail string) *problem {
 }
 
 func (a *backend) notAllowed(err error) *problem {
-	a.metrics.refusals.WithLabelValues("forbidden").Inc()
 	return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
 }
 
@@ -123,7 +128,6 @@ func (a ingestAPI) charge(ctx context.Context, events, bytes int64) *problem {
 	if over == nil {
 		return nil
 	}
-	a.metrics.refusals.WithLabelValues("quota").Inc()
 	return newProblem(http.StatusTooManyRequests, apitype.KindQuota, "quota exceeded", over.Reason).notCommitted().retryAfter(over.RetryAfter)
 }
 

@@ -24,6 +24,7 @@ func (a *API) guard(r route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		ctx, err := a.authorize(q, r)
 		caller := callerOf(ctx)
+		defer a.noteRefusal(w, q, r, caller)
 		if caller.Known() || err == nil && !r.need.Public() { // a node without tokens trusts every caller
 			stranger.Vouch(ctx)
 		}

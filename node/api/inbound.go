@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"time"
@@ -20,19 +21,22 @@ type inboundAPI struct {
 
 // receive answers 200 only after the event is committed, like ingest.
 func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
-	prob := a.serve(w, r)
-	if prob == nil {
+	if prob := a.serve(w, r); prob != nil {
+		closeUnread(w, r)
+		prob.write(w)
+	}
+}
+
+// probe answers the GET or HEAD with which some senders test a URL (Q34). It tells no more than an unsigned POST.
+func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+	if _, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel")); err != nil {
+		a.strangerProblem(err).write(w)
 		return
 	}
-	switch prob.Status {
-	case http.StatusNotFound:
-	case http.StatusUnauthorized:
-		a.metrics.refusals.WithLabelValues("signature").Inc()
-	default:
-		a.metrics.refusals.WithLabelValues("inbound").Inc()
-	}
-	closeUnread(w, r)
-	prob.write(w)
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = io.WriteString(w, "Send signed webhooks here with POST.\n")
 }
 
 // serve writes the answer unless it returns a problem.
@@ -54,18 +58,34 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 		return a.overloaded()
 	}
 	defer held.Leave()
-	body, err := upload.read(func() ([]byte, error) {
-		return event.ReadRaw(uploadBody{held.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
+	request := inbound.Request{Header: r.Header}
+	err = upload.read(func() error {
+		return readWebhook(&request, uploadBody{held.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
 	})
 	if err != nil {
 		return a.uploadProblem(w, err)
 	}
-	receipt, err := a.deps.Ingest.AcceptWebhook(ctx, ch, inbound.Request{Header: r.Header, Body: body, Received: time.Now()})
+	request.Received = time.Now()
+	receipt, err := a.deps.Ingest.AcceptWebhook(ctx, ch, request)
 	if err != nil {
 		return a.strangerProblem(err)
 	}
 	answerWebhook(w, r, receipt)
 	return nil
+}
+
+// readWebhook sets the request's body. It keeps a body that does not fit its Content-Encoding as it is, because a signed
+// webhook must never be lost.
+func readWebhook(request *inbound.Request, body uploadBody, limits event.Limits) (err error) {
+	if request.Body, err = event.ReadRaw(body, limits); err != nil || request.Header.Get("Content-Encoding") == "" {
+		return err
+	}
+	plain, err := event.Decompress(request.Header, request.Body, body, limits)
+	if refused, ok := errors.AsType[*event.Error](err); ok && refused.Kind != event.TooLarge {
+		return nil
+	}
+	request.Body, request.Compressed = plain, request.Body
+	return err
 }
 
 // strangerProblem is ingestProblem without the details of a failed read, which describe the cluster.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/internal/cores"
 	"penstock/internal/stranger"
 	"penstock/node/ingest"
 )
@@ -44,19 +45,19 @@ func (l *uploads) newUpload(ctx context.Context, cancel func(), w http.ResponseW
 }
 
 // read calls f, which reads the body. It returns ingest.ErrNoRoom if a newer request has evicted u meanwhile.
-func (u *upload) read(f func() ([]byte, error)) ([]byte, error) {
+func (u *upload) read(f func() error) error {
 	l := u.of
 	l.mu.Lock()
 	l.all = append(l.all, u)
 	l.mu.Unlock()
-	body, err := f()
+	err := f()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = slices.DeleteFunc(l.all, func(x *upload) bool { return x == u })
 	if u.evicted.Load() {
-		return nil, ingest.ErrNoRoom
+		return ingest.ErrNoRoom
 	}
-	return body, err
+	return err
 }
 
 // makeRoom evicts one upload, and reports whether its room is free. A request waits only for older ones, so this
@@ -102,6 +103,20 @@ func (b uploadBody) Read(p []byte) (int, error) {
 		return 0, ingest.ErrNoRoom
 	}
 	return b.Body.Read(p)
+}
+
+// inflatePrice is the CPU time that a stranger pays for each byte that the node may have to decompress and verify.
+const inflatePrice = 8 * time.Nanosecond
+
+// Work implements event.Worker. Only decompression calls it, and no signature has been verified by then.
+func (b uploadBody) Work(n int) error {
+	if n > 0 {
+		cores.Leave(b.ctx)
+		if err := stranger.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
+			return ingest.ErrNoRoom
+		}
+	}
+	return b.Body.Work(n)
 }
 
 // Grow implements event.Allocator.

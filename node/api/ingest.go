@@ -13,6 +13,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/ingest"
+	"penstock/node/ingest/intake"
 )
 
 // ingestAPI reads the requests of producers, and hands their events to ingest.Service.
@@ -76,9 +77,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 func (a ingestAPI) receiveEvents(
 	ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, offset *event.Offset, held *ingest.Reservation,
 ) ([]event.Event, *problem) {
-	events, err := event.ParseHTTP(r.Header, held.Body(ctx, r.Body), a.deps.Ingest.Limits(), event.Defaults{
-		Source: ch.Spec.Source, Type: ch.Spec.Type, Time: time.Now(), IDFromData: len(ch.Spec.IDFrom) > 0,
-	}, ingest.NewID)
+	events, err := event.ParseHTTP(r.Header, held.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Now()), ingest.NewID)
 	if err != nil {
 		cores.Wasted(ctx)
 		a.deps.Access.Charge(callerOf(ctx).Actor, 1, held.BodyBytes())

@@ -6,19 +6,21 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/stranger"
 )
 
-// metrics are the API's metrics. Labels come from the route table and status codes, never from a request (B51).
+// metrics are the API's metrics. Labels come from the route table, status codes and the channels' specs,
+// never from a request (B51).
 type metrics struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
-	refusals *prometheus.CounterVec
+	refusals *refusals
 	panics   prometheus.Counter
 }
 
-func newMetrics(reg prometheus.Registerer, places *cores.Cores) *metrics {
+func newMetrics(reg prometheus.Registerer, places *cores.Cores, machine *fsm.Machine) *metrics {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_node_requests_total", Help: "HTTP requests by route and status code.",
@@ -28,16 +30,10 @@ func newMetrics(reg prometheus.Registerer, places *cores.Cores) *metrics {
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2.5, 12),
 		}, []string{"route"}),
 	}
-	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_node_refused_requests_total", Help: "Refused requests: no valid credential (unauthorized), no permission (forbidden), over a quota (quota), or an OIDC token that could not be checked (unverified). " +
-			"Inbound webhooks: a wrong signature (signature), any other cause (inbound).",
-	}, []string{"reason"})
+	m.refusals = newRefusals(func(channel string) bool { _, ok := machine.Channel(channel); return ok })
 	m.panics = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "penstock_node_panics_total", Help: "Panics in request handlers; any value above 0 is a bug.",
 	})
-	for _, r := range []string{"unauthorized", "forbidden", "quota", "unverified", "signature", "inbound"} {
-		m.refusals.WithLabelValues(r)
-	}
 	reg.MustRegister(m.requests, m.seconds, m.refusals, m.panics,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "penstock_node_computing_requests", Help: "Heavy requests that use a core now. Further ones wait for their turn.",

@@ -37,6 +37,9 @@ func (p *problem) write(w http.ResponseWriter) {
 	if p.Status == http.StatusTooManyRequests || p.Status == http.StatusServiceUnavailable {
 		p.RetryAfterSeconds = max(1, p.RetryAfterSeconds)
 	}
+	if recorder := recorderOf(w); recorder != nil {
+		recorder.problem = p
+	}
 	h := w.Header()
 	h.Set("Content-Type", "application/problem+json")
 	h.Set("Cache-Control", "no-store")
@@ -117,9 +120,9 @@ func bodyProblem(err error) *problem {
 		p.Limit = tooLong.Limit
 		return p
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return newProblem(http.StatusRequestTimeout, apitype.KindBadRequest, "body too slow", "the body did not arrive in time")
+		return newProblem(http.StatusRequestTimeout, apitype.KindBadRequest, titleSlowBody, "the body did not arrive in time")
 	}
-	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "body not read", err.Error())
+	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, titleBrokenBody, err.Error())
 }
 
 // proposeProblem maps a proposal's error to its answer: certainly not committed, or unknown, never in between (P7).

@@ -33,6 +33,8 @@ type route struct {
 	change bool
 	// action names the route in the audit record of a 403.
 	action string
+	// door marks a route that takes events. Its refusals are counted by channel. That of producers takes Basic auth.
+	door door
 	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool
 	// handle comes from typed or typedBody, unless it writes its own answer.
@@ -68,7 +70,7 @@ func (a *API) table() []route {
 	letters, nodes := deadLetterAPI{a.backend}, clusterAPI{a.backend}
 	webhooks := inboundAPI{ingest, new(uploads)}
 	jobs, status := jobAPI{a.backend}, statusAPI{a.backend, channels.plugins}
-	events := media("application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json")
+	events := media("application/json", "application/x-ndjson", "text/plain", "application/cloudevents+json", "application/cloudevents-batch+json")
 	lines, anything := media("application/x-ndjson"), media("*/*")
 	metrics := a.paged(handler{serve: a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{}))})
 	scrapes := needViewer
@@ -78,9 +80,10 @@ func (a *API) table() []route {
 	return []route{
 		{pattern: "POST /v1/channels/{channel}/events", need: needProducer, query: q("source", "partition", "offset", "detail", "timeout"),
 			headers: []string{"Idempotency-Key", "Penstock-Key", "Penstock-Source", "Penstock-Type"},
-			body:    eventsBody, change: true, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
+			body:    eventsBody, change: true, door: forProducers, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
 		{pattern: "POST /v1/channels/{channel}/inbound", need: needNothing, // the handler demands a signature
-			body: eventsBody, change: true, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
+			body: eventsBody, change: true, door: forWebhooks, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
+		{pattern: "GET /v1/channels/{channel}/inbound", need: needNothing, handle: handler{serve: webhooks.probe, answer: media("text/plain")}},
 		{pattern: "GET /v1/channels/{channel}/events", need: needConsumer, query: q("from", "since", "limit", "wait"),
 			handle: handler{serve: tail.tail, answer: lines}},
 		{pattern: "GET /v1/channels/{channel}/events/{position}", need: needViewer, query: q("scan", "stale"),
@@ -267,7 +270,8 @@ func (p *statusProbe) WriteHeader(code int)        { p.status = code }
 
 type statusRecorder struct {
 	http.ResponseWriter
-	status int
+	status  int
+	problem *problem // nil after a success
 }
 
 func (s *statusRecorder) WriteHeader(code int) {

@@ -6,6 +6,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/spec"
 	"penstock/node/ingest/intake"
 )
 
@@ -21,8 +22,8 @@ func (s *Service) Accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	}
 	latest := func() (fsm.ChannelInfo, error) {
 		now, err := s.latestChannel(ctx, ch.Name)
-		if err == nil && derivesIDs(now) != derivesIDs(ch) {
-			return now, errStaleSpec // the parser has already decided whether the ids come from Idempotency-Key
+		if err == nil && !parsesAlike(&ch.Spec, &now.Spec) {
+			return now, errStaleSpec
 		}
 		return now, err
 	}
@@ -31,7 +32,11 @@ func (s *Service) Accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	})
 }
 
-func derivesIDs(ch fsm.ChannelInfo) bool { return len(ch.Spec.IDFrom) > 0 }
+// parsesAlike reports whether events that were parsed for one spec suit the next. The parser has already split the body,
+// decided whether the ids come from Idempotency-Key, and set the type that type_from replaces.
+func parsesAlike(was, now *spec.Channel) bool {
+	return was.Split == now.Split && (len(was.IDFrom) > 0) == (len(now.IDFrom) > 0) && (now.TypeFrom == "" || was.Type == now.Type)
+}
 
 // sameOffset reports whether committing o, which may be nil, would change nothing. Offsets never decrease.
 func (s *Service) sameOffset(ctx context.Context, channel string, o *event.Offset) (bool, error) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
@@ -51,7 +50,7 @@ func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 	return ch, nil
 }
 
-// AcceptWebhook verifies the signature of an inbound webhook, and commits it as one event, like Accept. ch is a result
+// AcceptWebhook verifies the signature of an inbound webhook, and commits its events, like Accept. ch is a result
 // of WebhookChannel. An invalid event becomes poison, because the sender would never correct it.
 func (s *Service) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request inbound.Request) (WebhookReceipt, error) {
 	latest := func() (fsm.ChannelInfo, error) { return s.latestWebhookChannel(ctx, ch.Name) }
@@ -65,7 +64,12 @@ func (s *Service) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 			r.Challenge = &answer
 			return r, nil
 		}
-		r.Receipt, err = s.commit(ctx, ch, nil, []event.Event{message.Event(s.Limits(), NewID)}, intake.KeepInvalid)
+		events := message.Events(s.Limits(), NewID)
+		if len(events) == 0 { // an empty array
+			r.Index, _ = s.deps.Machine.Applied()
+			return r, nil
+		}
+		r.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid)
 		return r, err
 	})
 }
@@ -77,7 +81,7 @@ func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inboun
 	if unusable != nil {
 		s.secretWarnings.Do(func() { s.deps.Logger.Warn("cannot use an inbound secret", "channel", ch.Name, "error", unusable) })
 	}
-	if err := cores.Spend(ctx, len(request.Body)); err != nil {
+	if err := cores.Spend(ctx, len(request.Body)+len(request.Compressed)); err != nil {
 		return &Error{Busy, err}
 	}
 	switch err := request.Verify(ch.Spec.Inbound, keys); {

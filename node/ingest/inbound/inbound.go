@@ -1,10 +1,11 @@
 // Package inbound verifies the webhooks of other services and turns them into events (docs/guides/inbound.md).
 //
-// It verifies the raw body before it parses any of it, and compares signatures in constant time. It reads no
+// It verifies the body before it parses any of it, and compares signatures in constant time. It reads no
 // clock, socket or secret itself, and commits nothing.
 package inbound
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"errors"
 	"fmt"
@@ -17,9 +18,11 @@ import (
 
 // Request is a webhook as it arrived.
 type Request struct {
-	Header   http.Header
-	Body     []byte
-	Received time.Time // by the wall clock, which the sender uses too
+	Header http.Header
+	Body   []byte // after decompression
+	// Compressed is the body as it was sent, if it was compressed. Some senders sign this form, and others Body.
+	Compressed []byte
+	Received   time.Time // by the wall clock, which the sender uses too
 }
 
 // Verify returns nil if one of the keys signed the request, and its signed timestamp, if the scheme has one, is
@@ -32,11 +35,22 @@ func (r Request) Verify(in *spec.Inbound, keys [][]byte) error {
 	if s.ambiguous != nil {
 		return s.ambiguous
 	}
-	valid := false
+	valid := s.covers(r.Body, keys) || r.Compressed != nil && s.covers(r.Compressed, keys)
+	switch {
+	case !valid:
+		return errors.New("the signature does not match the body")
+	case !s.timed:
+		return nil
+	}
+	return r.checkTimestamp(s.timestamp, in.HMAC.TimestampFormat, in.TimestampTolerance().Duration())
+}
+
+// covers reports whether one of the keys signed the body.
+func (s signature) covers(body []byte, keys [][]byte) (valid bool) {
 	for _, key := range keys {
 		mac := hmac.New(s.hash, key)
 		mac.Write([]byte(s.before))
-		mac.Write(r.Body)
+		mac.Write(body)
 		mac.Write([]byte(s.after))
 		want := mac.Sum(nil)
 		for _, text := range s.candidates {
@@ -44,22 +58,34 @@ func (r Request) Verify(in *spec.Inbound, keys [][]byte) error {
 			valid = err == nil && hmac.Equal(got, want) || valid
 		}
 	}
-	switch {
-	case !valid:
-		return errors.New("the signature does not match the body")
-	case !s.timed:
-		return nil
-	}
-	return r.checkTimestamp(s.timestamp, in.TimestampTolerance().Duration())
+	return valid
 }
 
-func (r Request) checkTimestamp(text string, tolerance time.Duration) error {
-	seconds, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || strconv.FormatInt(seconds, 10) != text { // a leading zero could be the last byte of the signed body
-		return fmt.Errorf("the timestamp %.32q is not in Unix seconds", text)
+func (r Request) checkTimestamp(text, format string, tolerance time.Duration) error {
+	seconds, err := unixSeconds(text, format)
+	if err != nil {
+		return err
 	}
 	if seconds < r.Received.Add(-tolerance).Unix() || seconds > r.Received.Add(tolerance).Unix() {
-		return fmt.Errorf("the timestamp %d is more than %s away from this node's clock", seconds, tolerance)
+		return fmt.Errorf("the timestamp %.40s is more than %s away from this node's clock", text, tolerance)
 	}
 	return nil
+}
+
+func unixSeconds(text, format string) (int64, error) {
+	if format == spec.TimestampRFC3339 {
+		at, err := time.Parse(time.RFC3339, text)
+		if err != nil {
+			return 0, fmt.Errorf("the timestamp %.40q is not an RFC 3339 time", text)
+		}
+		return at.Unix(), nil
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || strconv.FormatInt(n, 10) != text { // a leading zero could be the last byte of the signed body
+		return 0, fmt.Errorf("the timestamp %.32q is not in Unix %s", text, cmp.Or(format, spec.TimestampSeconds))
+	}
+	if format == spec.TimestampMilliseconds {
+		return n / 1000, nil
+	}
+	return n, nil
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"mime"
 	"regexp"
+	"strconv"
 	"sync"
 
 	"penstock/event"
@@ -95,9 +96,29 @@ func (m Message) Challenge() (answer string, ok bool) {
 	return "", m.first(spec.Selector{Field: "/ssl_check"}) == "1"
 }
 
-// Event returns the message as an event, with the raw body as its data. If it cannot be one, the result is that of
-// event.Invalid.
-func (m Message) Event(lim event.Limits, newID func() string) event.Event {
+// Events returns the message as one event, with the raw body as its data. If the channel splits, it returns the
+// elements of the array instead, which may be none. What cannot be an event is a result of event.Invalid.
+func (m Message) Events(lim event.Limits, newID func() string) []event.Event {
+	whole, err := m.whole(newID)
+	if err != nil || m.channel.Split == "" {
+		return []event.Event{finished(whole, err, lim)}
+	}
+	parts, err := m.split(whole, lim, newID)
+	if err != nil {
+		return []event.Event{event.Invalid(whole, err.Error())}
+	}
+	return parts
+}
+
+func finished(e event.Event, fault error, lim event.Limits) event.Event {
+	if fault != nil {
+		return event.Invalid(e, fault.Error())
+	}
+	return event.FromRecord(e, lim)
+}
+
+// whole returns the message as one unchecked event, also if a selected value is missing.
+func (m Message) whole(newID func() string) (event.Event, error) {
 	in, usual := m.channel.Inbound, places[m.channel.Inbound.Scheme]
 	id, noID := m.id(usual.id)
 	typ, noType := m.attribute("type", in.Type, usual.typ)
@@ -111,26 +132,69 @@ func (m Message) Event(lim event.Limits, newID func() string) event.Event {
 	}
 	e.SetServerTime(m.request.Received)
 	e.SetKey(m.first(in.Key)) // on_missing_key decides about a missing one
-	if err := cmp.Or(noID, noType, noSource); err != nil {
-		return event.Invalid(e, err.Error())
+	return e, cmp.Or(noID, noType, noSource)
+}
+
+// split returns an event for each element. Its id is that of the webhook with the element's number, unless id_from
+// gives one. Either way a repeated webhook has the same ids.
+func (m Message) split(whole event.Event, lim event.Limits, newID func() string) ([]event.Event, error) {
+	text := whole.Data
+	if !payload.IsJSON(whole.DataContentType) { // a form may hold the JSON
+		var err error
+		if text, err = fields.JSON(&whole); err != nil {
+			return nil, fmt.Errorf("split: the body %w", err)
+		}
 	}
-	return event.FromRecord(e, lim)
+	parts, err := event.Split(text, m.channel.Split, len(whole.ID)+len(whole.Source)+len(whole.Type)+len(whole.OrderKey()), lim)
+	events := make([]event.Event, len(parts))
+	for i, data := range parts {
+		var noID error
+		e := whole
+		e.Data, e.DataContentType = data, "application/json"
+		switch {
+		case m.derivesID():
+			doc, _ := fields.Of(&e) // Split has checked the JSON
+			e.ID, noID = m.derivedID(doc, data)
+		case whole.ServerID:
+			e.ID = newID()
+		default:
+			e.ID += "/" + strconv.Itoa(i)
+		}
+		events[i] = finished(e, noID, lim)
+	}
+	return events, err
 }
 
 // id returns the webhook's id, or "" if it needs none. If the body lacks a required id, the error comes with a hash of
 // the body. Each replay would otherwise add poison.
 func (m Message) id(usual []spec.Selector) (id string, err error) {
-	selected := m.channel.Inbound.ID
-	if selected != (spec.Selector{}) || len(m.channel.IDFrom) == 0 {
-		id, err = m.attribute("id", selected, usual)
-	} else if id, err = spec.DeriveID(m.fields(), m.channel.IDFrom); err != nil {
-		err = fmt.Errorf("id_from: %w", err)
+	switch {
+	case m.derivesID() && m.channel.Split != "": // id_from reads the elements
+		return hashOf(m.request.Body), nil
+	case m.derivesID():
+		return m.derivedID(m.fields(), m.request.Body)
 	}
-	if err != nil && selected.Header == "" {
-		id = fmt.Sprintf("sha256:%x", sha256.Sum256(m.request.Body))
+	selected := m.channel.Inbound.ID
+	if id, err = m.attribute("id", selected, usual); err != nil && selected.Header == "" {
+		id = hashOf(m.request.Body)
 	}
 	return id, err
 }
+
+func (m Message) derivesID() bool {
+	return m.channel.Inbound.ID == (spec.Selector{}) && len(m.channel.IDFrom) > 0
+}
+
+// derivedID applies id_from to doc, which holds the fields of data.
+func (m Message) derivedID(doc any, data []byte) (string, error) {
+	id, err := spec.DeriveID(doc, m.channel.IDFrom)
+	if err != nil {
+		return hashOf(data), fmt.Errorf("id_from: %w", err)
+	}
+	return id, nil
+}
+
+func hashOf(data []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(data)) }
 
 // attribute returns the value that the spec selects, which must exist, or else the one in the sender's usual place.
 func (m Message) attribute(name string, selected spec.Selector, usual []spec.Selector) (string, error) {

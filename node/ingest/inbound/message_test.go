@@ -18,7 +18,7 @@ func channel(in spec.Inbound, idFrom ...string) *spec.Channel {
 }
 
 func eventOf(r Request, c *spec.Channel) event.Event {
-	return r.Message(c).Event(event.Limits{}, func() string { return "made" })
+	return r.Message(c).Events(event.Limits{}, func() string { return "made" })[0]
 }
 
 func poison(e event.Event) string {

@@ -40,8 +40,8 @@ func signatureOf(in *spec.Inbound, h http.Header) signature {
 		return generic(spec.HMAC{
 			Header: "X-Slack-Signature", Prefix: "v0=", TimestampHeader: "X-Slack-Request-Timestamp", Signed: "v0:{timestamp}:{body}",
 		}, h)
-	case spec.SchemeStripe:
-		return stripe(h)
+	case spec.SchemeStripe: // other versions than v1 do not count, which prevents a downgrade
+		return generic(spec.HMAC{Header: "Stripe-Signature", Prefix: "v1=", TimestampPrefix: "t=", Signed: "{timestamp}.{body}"}, h)
 	case spec.SchemeStandard:
 		return standard(h)
 	case spec.SchemeHMAC:
@@ -51,10 +51,12 @@ func signatureOf(in *spec.Inbound, h http.Header) signature {
 }
 
 func generic(c spec.HMAC, h http.Header) signature {
-	s := signature{
-		candidates: withPrefix(c.Prefix, h.Values(c.Header)), hash: sha256.New, decode: hex.DecodeString,
-		timed: c.TimestampHeader != "", timestamp: h.Get(c.TimestampHeader),
+	parts, timestamp := h.Values(c.Header), h.Get(c.TimestampHeader)
+	if c.TimestampPrefix != "" { // such as "t=SECONDS,v1=HEX,v1=HEX"
+		parts = strings.FieldsFunc(h.Get(c.Header), func(r rune) bool { return r == ',' || r == ';' })
+		timestamp = cmp.Or(withPrefix(c.TimestampPrefix, parts)...)
 	}
+	s := signature{candidates: withPrefix(c.Prefix, parts), hash: sha256.New, decode: hex.DecodeString, timed: c.Timed(), timestamp: timestamp}
 	before, after, _ := strings.Cut(c.Signed, "{body}")
 	s.before, s.after = strings.Replace(before, "{timestamp}", s.timestamp, 1), strings.Replace(after, "{timestamp}", s.timestamp, 1)
 	switch c.Algorithm {
@@ -67,16 +69,6 @@ func generic(c spec.HMAC, h http.Header) signature {
 		s.decode = decodeBase64
 	}
 	return s
-}
-
-// stripe reads "t=SECONDS,v1=HEX,v1=HEX". Other versions do not count, which prevents a downgrade.
-func stripe(h http.Header) signature {
-	parts := strings.Split(h.Get("Stripe-Signature"), ",")
-	timestamp := cmp.Or(withPrefix("t=", parts)...)
-	return signature{
-		candidates: withPrefix("v1=", parts), before: timestamp + ".",
-		timed: true, timestamp: timestamp, hash: sha256.New, decode: hex.DecodeString,
-	}
 }
 
 // standard reads "v1,BASE64 v1,BASE64". Svix sends the same headers under its own name.

@@ -1,5 +1,5 @@
 // Package intake checks events against their channel's spec before they are committed: id_from, key_from,
-// on_missing_key, types and schema. Every way into a channel uses it.
+// type_from, on_missing_key, types and schema. Every way into a channel uses it.
 //
 // It decides which events are refused and which are poison. It reads no requests and commits nothing.
 package intake
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"penstock/event"
 	"penstock/fsm"
@@ -40,13 +41,18 @@ func (v *Violation) Error() string {
 // ErrSchema means that this node cannot compile a schema that a node of another version accepted.
 var ErrSchema = errors.New("the channel's schema cannot be used")
 
+// Defaults returns what the parser must know about a channel, for a request that arrived at the given time.
+func Defaults(c *spec.Channel, arrived time.Time) event.Defaults {
+	return event.Defaults{Source: c.Source, Type: c.Type, Time: arrived, IDFromData: len(c.IDFrom) > 0, Split: c.Split}
+}
+
 // Checker checks events. The zero value is ready, and safe for concurrent use.
 type Checker struct{ schemas schemas }
 
 // Forget frees the compiled schemas of channels that no longer exist.
 func (c *Checker) Forget(exists func(channelIndex uint64) bool) { c.schemas.forget(exists) }
 
-// Check returns the arguments for event.EncodeRequest: the events with their derived ids and keys, and the poison
+// Check returns the arguments for event.EncodeRequest: the events with their derived attributes, and the poison
 // marks, which are nil if all events are valid. It does not change events, so the caller may check them again under
 // a newer spec.
 //
@@ -56,7 +62,7 @@ func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrSchema, err)
 	}
-	if len(ch.Spec.IDFrom)+len(ch.Spec.KeyFrom) > 0 {
+	if len(ch.Spec.IDFrom)+len(ch.Spec.KeyFrom)+len(ch.Spec.TypeFrom) > 0 {
 		events = slices.Clone(events)
 	}
 	for i := range events {

@@ -29,7 +29,7 @@ type document struct {
 // just have been deployed before the channel's spec.
 const fieldDataSchema = "dataschema"
 
-var errNoFields = errors.New("must be JSON or a form because the channel has a schema, id_from or key_from")
+var errNoFields = errors.New("must be JSON or a form because the channel has a schema, id_from, key_from or type_from")
 
 func documentOf(e *event.Event) (doc document) {
 	switch text, err := fields.JSON(e); {
@@ -43,7 +43,7 @@ func documentOf(e *event.Event) (doc document) {
 	return doc
 }
 
-// apply derives the event's id and key, and returns the first violation. An error means that ctx ended first.
+// apply derives the event's id, key and type, and returns the first violation. An error means that ctx ended first.
 func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	if reason, ok := e.Extension(event.ExtensionInvalid); ok {
 		return &Violation{Field: "data", Reason: reason}, nil
@@ -51,13 +51,13 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	version := r.spec.SchemaVersion(e.DataSchema)
 	schema := r.schemas[version]
 	var doc document
-	if schema != nil || r.derivesID(e) || r.derivesKey(e) {
+	if schema != nil || r.derivesID(e) || r.derivesKey(e) || r.derivesType(e) {
 		if err := cores.Spend(ctx, len(e.Data)); err != nil {
 			return nil, err
 		}
 		doc = documentOf(e)
 	}
-	if v := cmp.Or(r.identify(e, doc), r.order(e, doc)); v != nil {
+	if v := cmp.Or(r.identify(e, doc), r.order(e, doc), r.classify(e, doc)); v != nil {
 		return v, nil
 	}
 	switch {
@@ -131,4 +131,34 @@ func (r rules) deriveKey(e *event.Event, doc document) error {
 		return fmt.Errorf("the key needs an extension attribute, but the event already has %d", event.MaxExtensions)
 	}
 	return err
+}
+
+// derivesType goes by the value, so a stored event gets the same verdict as when it arrived.
+func (r rules) derivesType(e *event.Event) bool {
+	return r.spec.TypeFrom != "" && e.Type == r.spec.Type
+}
+
+// classify applies type_from.
+func (r rules) classify(e *event.Event, doc document) *Violation {
+	if !r.derivesType(e) {
+		return nil
+	}
+	if err := r.deriveType(e, doc); err != nil {
+		return &Violation{Field: "type", Reason: "cannot be derived from the data: " + err.Error()}
+	}
+	return nil
+}
+
+func (r rules) deriveType(e *event.Event, doc document) error {
+	if doc.err != nil {
+		return doc.err
+	}
+	value, err := spec.TextAt(doc.value, r.spec.TypeFrom)
+	if err != nil {
+		return err
+	}
+	if err := e.SetType(value); err != nil {
+		return fmt.Errorf("%s: %w", r.spec.TypeFrom, err)
+	}
+	return nil
 }

@@ -1,0 +1,157 @@
+package api
+
+import (
+	"maps"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/client/apitype"
+)
+
+// door is the way in which a route takes events. The zero value is a route that takes none.
+type door uint8
+
+const (
+	forProducers door = iota + 1
+	forWebhooks
+)
+
+// The titles of the problems whose kind is too broad for the reason of a refusal.
+const (
+	titleUnverified = "token not verified"
+	titleSlowBody   = "body too slow"
+	titleBrokenBody = "body not read"
+)
+
+// unknownChannel is the label for a producer's request to a channel that does not exist. It is not a valid name.
+const unknownChannel = "(unknown)"
+
+// noteRefusal counts the problem with which the request was answered, if any. It logs the refusals of a channel, so
+// that an operator can find the sender. The log gets no detail, because a detail may quote the payload.
+func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *caller) {
+	recorder := recorderOf(w)
+	if recorder == nil || recorder.problem == nil {
+		return
+	}
+	key := refusal{reason: reasonOf(recorder.problem, q, r.door)}
+	switch {
+	case key.reason == "":
+		return
+	case key.reason == apitype.KindNoSuchChannel:
+		key.channel = unknownChannel
+	case r.door != 0 && a.metrics.refusals.exists(c.channel):
+		key.channel = c.channel
+	}
+	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != "challenge" {
+		a.deps.Logger.Info("events refused; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
+			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader))
+	}
+}
+
+// reasonOf returns the label for a problem, or "" if the problem does not count as a refusal.
+func reasonOf(p *problem, q *http.Request, through door) string {
+	switch kind := strings.TrimPrefix(p.Type, apitype.ProblemPrefix); {
+	case through == forWebhooks && kind == apitype.KindNoSuchChannel:
+		return ""
+	case through == forWebhooks && kind == apitype.KindUnauthorized:
+		return "signature"
+	case through == forWebhooks:
+		return "inbound"
+	case through == forProducers && kind == apitype.KindUnauthorized && !hasCredential(q):
+		return "challenge" // many programs send their password only after a 401
+	case kind == apitype.KindUnauthorized, kind == apitype.KindForbidden:
+		return kind
+	case p.Title == titleUnverified:
+		return "unverified"
+	case through != forProducers, p.Committed == "unknown":
+		return ""
+	case kind == apitype.KindQuota:
+		return "quota"
+	case p.Title == titleSlowBody, p.Title == titleBrokenBody:
+		return "upload"
+	default:
+		return kind
+	}
+}
+
+func hasCredential(q *http.Request) bool {
+	return q.Header.Get("Authorization") != "" || q.TLS != nil && len(q.TLS.VerifiedChains) > 0
+}
+
+// recorderOf returns the statusRecorder below a writer, or nil.
+func recorderOf(w http.ResponseWriter) *statusRecorder {
+	for {
+		switch outer := w.(type) {
+		case *statusRecorder:
+			return outer
+		case interface{ Unwrap() http.ResponseWriter }:
+			w = outer.Unwrap()
+		default:
+			return nil
+		}
+	}
+}
+
+// refusals counts refused requests. Only an existing channel has series, so a stranger cannot add any (B51). It is
+// safe for concurrent use.
+type refusals struct {
+	exists func(channel string) bool
+
+	mu  sync.Mutex
+	all map[refusal]tally
+}
+
+type refusal struct{ channel, reason string }
+
+type tally struct {
+	count  float64
+	logged time.Time
+}
+
+var refusalsDesc = prometheus.NewDesc("penstock_node_refused_requests_total",
+	"Refused requests. Only requests with events have a channel. docs/reference/metrics.md lists the reasons.",
+	[]string{"channel", "reason"}, nil)
+
+func newRefusals(exists func(channel string) bool) *refusals {
+	r := &refusals{exists: exists, all: map[refusal]tally{}}
+	for _, reason := range []string{"unauthorized", "forbidden", "quota", "unverified", "signature", "inbound"} {
+		r.all[refusal{reason: reason}] = tally{}
+	}
+	return r
+}
+
+// count adds one refusal. It reports true at most once a minute for each key.
+func (r *refusals) count(key refusal) (log bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := r.all[key]
+	if log = time.Since(t.logged) >= time.Minute; log {
+		t.logged = time.Now()
+	}
+	t.count++
+	r.all[key] = t
+	return log
+}
+
+// Describe implements prometheus.Collector.
+func (r *refusals) Describe(to chan<- *prometheus.Desc) { to <- refusalsDesc }
+
+// Collect implements prometheus.Collector. It forgets deleted channels.
+func (r *refusals) Collect(to chan<- prometheus.Metric) {
+	r.mu.Lock()
+	all := maps.Clone(r.all)
+	r.mu.Unlock()
+	for key, t := range all {
+		if key.channel == "" || key.channel == unknownChannel || r.exists(key.channel) {
+			to <- prometheus.MustNewConstMetric(refusalsDesc, prometheus.CounterValue, t.count, key.channel, key.reason)
+			continue
+		}
+		r.mu.Lock()
+		delete(r.all, key)
+		r.mu.Unlock()
+	}
+}
