@@ -64,14 +64,15 @@ groups:
           summary: "{{ $labels.instance }} accepted invalid events as poison"
           description: "A signed webhook or another event could not be used. Its raw bytes are kept."
           runbook: docs/operate/alerts.md#penstockpoisonaccepted
-      - alert: PenstockInboundRefused
-        expr: 'sum by (instance) (increase(penstock_node_refused_requests_total{reason="inbound"}[15m])) > 0'
+      # A series begins with its first refusal, which increase does not see. The second half finds new series.
+      - alert: PenstockRequestsRefused
+        expr: 'sum by (channel, reason) (increase(penstock_node_refused_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"}[15m]) > 0 or (penstock_node_refused_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"} unless penstock_node_refused_requests_total offset 15m)) > 0'
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} refused inbound webhooks"
-          description: "The cause was not a wrong signature. Some senders do not repeat a webhook."
-          runbook: docs/operate/alerts.md#penstockinboundrefused
+          summary: "{{ $labels.channel }} refused requests: {{ $labels.reason }}"
+          description: "Their events were not stored, and the sender may not repeat them."
+          runbook: docs/operate/alerts.md#penstockrequestsrefused
       - alert: PenstockPoisonRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"poison\"}[5m])) > 0.1"
         for: 5m

@@ -189,29 +189,44 @@ tests:
         alertname: PenstockPoisonAccepted
         exp_alerts: []
   - interval: 1m
-    name: PenstockInboundRefused fires
+    name: PenstockRequestsRefused fires
     input_series:
-      - series: 'penstock_node_refused_requests_total{instance="n1",reason="inbound"}'
-        values: "0x5 1x10"
+      - series: 'penstock_node_refused_requests_total{instance="n1",channel="c",reason="inbound"}'
+        values: "1x25 2x10"
+      - series: 'penstock_node_refused_requests_total{instance="n1",channel="new",reason="bad-event"}'
+        values: "_x25 1x10"
     alert_rule_test:
-      - eval_time: 10m
-        alertname: PenstockInboundRefused
+      - eval_time: 30m
+        alertname: PenstockRequestsRefused
         exp_alerts:
           - exp_labels:
               severity: warning
-              instance: n1
+              channel: c
+              reason: inbound
             exp_annotations:
-              summary: "n1 refused inbound webhooks"
-              description: "The cause was not a wrong signature. Some senders do not repeat a webhook."
-              runbook: docs/operate/alerts.md#penstockinboundrefused
+              summary: "c refused requests: inbound"
+              description: "Their events were not stored, and the sender may not repeat them."
+              runbook: docs/operate/alerts.md#penstockrequestsrefused
+          - exp_labels:
+              severity: warning
+              channel: new
+              reason: bad-event
+            exp_annotations:
+              summary: "new refused requests: bad-event"
+              description: "Their events were not stored, and the sender may not repeat them."
+              runbook: docs/operate/alerts.md#penstockrequestsrefused
   - interval: 1m
-    name: PenstockInboundRefused is quiet
+    name: PenstockRequestsRefused is quiet
     input_series:
-      - series: 'penstock_node_refused_requests_total{instance="n1",reason="inbound"}'
-        values: "1x15"
+      - series: 'penstock_node_refused_requests_total{instance="n1",channel="c",reason="inbound"}'
+        values: "1x35"
+      - series: 'penstock_node_refused_requests_total{instance="n1",channel="c",reason="challenge"}'
+        values: "0+5x35"
+      - series: 'penstock_node_refused_requests_total{instance="n1",reason="unauthorized"}'
+        values: "0+5x35"
     alert_rule_test:
-      - eval_time: 10m
-        alertname: PenstockInboundRefused
+      - eval_time: 30m
+        alertname: PenstockRequestsRefused
         exp_alerts: []
   - interval: 1m
     name: PenstockPoisonRate fires

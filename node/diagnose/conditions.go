@@ -51,8 +51,6 @@ var metricConditions = []condition{
 		"{node} drops its oldest dead letters", "They count as discarded, because overflow is drop_oldest.", "Replay or discard dead letters, or give them more room."},
 	{"deliveries-lost", "DeliveriesLost", warning, 0, rose("emit_deliveries_total", 10*time.Minute, "outcome", "lost"),
 		"{channel}/{emitter} has lost events", "The channel is at-most-once, so a failed attempt is not repeated.", "Mend the destination."},
-	{"inbound-refused", "InboundRefused", warning, 0, rose("node_refused_requests_total", 15*time.Minute, "reason", "inbound"),
-		"{node} has refused inbound webhooks", "Some senders do not repeat a webhook.", "See the sender's list of deliveries, and repeat them there."},
 	{"plugin-failing", "PluginFailing", warning, 0, roseBy("plugin_failures_total", 15*time.Minute, 3),
 		"The plugin of {role} {channel}/{name} keeps failing", "It does not start, exits, or crosses a bound.", "The log of its owner has the reason."},
 	{"source-waiting", "SourceDown", warning, time.Minute, where("source_up", func(v float64) bool { return v == 0 }),

@@ -31,7 +31,7 @@ import (
 )
 
 func allKinds() []kind {
-	all := slices.Clone(viewKinds)
+	all := append(slices.Clone(viewKinds), requestsRefused)
 	for _, c := range metricConditions {
 		all = append(all, c.kind())
 	}

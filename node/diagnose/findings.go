@@ -86,7 +86,7 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 			all = append(all, sourceFinding(s))
 		}
 	}
-	return ranked(all)
+	return ranked(append(all, v.refusedFindings()...)) // last, so that strangers cannot push other findings off the list
 }
 
 // reportedFindings lists a condition of the replicated state once, although every node reports it.

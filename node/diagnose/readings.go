@@ -30,14 +30,21 @@ type conditions struct {
 	past  map[string][]reading // by series.key
 	since map[string]time.Time // by title
 
-	mu    sync.Mutex
-	found []apitype.Finding // never changed, only replaced
+	mu      sync.Mutex
+	found   []apitype.Finding // never changed, only replaced
+	refused refusedCounts     // the same
 }
 
 func (c *conditions) findings() []apitype.Finding {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.found
+}
+
+func (c *conditions) refusals() refusedCounts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.refused
 }
 
 func (c *conditions) check(node string, families []*dto.MetricFamily, now time.Time) {
@@ -62,10 +69,11 @@ func (c *conditions) check(node string, families []*dto.MetricFamily, now time.T
 		}
 	}
 	slices.SortFunc(found, func(a, b apitype.Finding) int { return strings.Compare(a.Title, b.Title) })
+	refused := refusedIn(r)
 	c.past, c.since = r.kept, since
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.found = found
+	c.found, c.refused = found, refused
 }
 
 func (c *condition) kind() kind { return kind{c.name, []string{c.alert}} }

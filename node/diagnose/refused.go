@@ -1,0 +1,93 @@
+package diagnose
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/internal/spec"
+	"penstock/internal/words"
+)
+
+// requestsRefused is never critical, because anyone who reaches a node can cause it.
+var requestsRefused = kind{"requests-refused", []string{"RequestsRefused"}}
+
+// refusedWindow is how long a refused request stays a finding.
+const refusedWindow = 15 * time.Minute
+
+// lastingReasons explains the reasons after which events may never arrive. After the others, a producer repeats its
+// request by itself.
+var lastingReasons = map[string]string{
+	"unauthorized":           "with an invalid token",
+	"forbidden":              "without the permission",
+	"bad-event":              "with an invalid event",
+	"bad-request":            "with a wrong query",
+	"too-large":              "over a limit",
+	"unsupported-media-type": "with a content type or an encoding that Penstock does not take",
+	"conflict":               "with an offset that Penstock cannot store",
+	"no-such-channel":        "with a wrong name in the path",
+	"signature":              "with a wrong signature",
+	"inbound":                "from a sender of webhooks, who may not repeat them",
+}
+
+// refusedCounts holds the requests that were refused within refusedWindow, by channel and then by reason.
+type refusedCounts map[string]map[string]uint64
+
+func (c refusedCounts) add(channel, reason string, n uint64) {
+	if c[channel] == nil {
+		c[channel] = map[string]uint64{}
+	}
+	c[channel][reason] += n
+}
+
+func refusedIn(r *readings) refusedCounts {
+	counts := refusedCounts{}
+	for _, s := range r.series("node_refused_requests_total") {
+		channel, reason := s.labels["channel"], s.labels["reason"]
+		if channel == "" || lastingReasons[reason] == "" {
+			continue
+		}
+		if n, _ := r.change(s, refusedWindow); n > 0 {
+			counts.add(channel, reason, uint64(n))
+		}
+	}
+	return counts
+}
+
+// refusedFindings adds up the counts of all nodes, because a load balancer spreads one sender over them.
+func (v *view) refusedFindings() (all []apitype.Finding) {
+	sums := refusedCounts{}
+	for _, r := range v.reports {
+		for channel, reasons := range r.Refused {
+			for reason, n := range reasons {
+				sums.add(channel, reason, n)
+			}
+		}
+	}
+	for _, channel := range slices.Sorted(maps.Keys(sums)) {
+		all = append(all, refusedFinding(channel, sums[channel]))
+	}
+	return all
+}
+
+func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
+	var causes []string
+	total := uint64(0)
+	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
+		causes = append(causes, fmt.Sprintf("%s %s (%s)", words.Number(reasons[reason]), lastingReasons[reason], reason))
+		total += reasons[reason]
+	}
+	f := apitype.Finding{
+		Title:       "Penstock has refused " + words.Count(total, "request") + " for unknown channels",
+		Cause:       "In the last " + words.Duration(refusedWindow) + ": " + strings.Join(causes, "; "),
+		Consequence: "Their events were not stored.",
+		Remedy:      `Correct the sender or the channel. The nodes log the sender's address with the words "events refused".`,
+	}
+	if spec.ValidName(channel) {
+		f.Channel, f.Title = channel, channel+" has refused "+words.Count(total, "request")
+	}
+	return requestsRefused.of(apitype.Warning, f)
+}
