@@ -173,6 +173,12 @@ console-deps:
 screenshots: build-core console-deps
 	$(WITH_BINARY) $(GO) test -vet=off -count=1 -timeout 20m -run TestScreenshots ./test/console -screenshots '$(or $(ONLY),.)'
 
+# The programs of docs/guides/tools.md.
+.PHONY: tools-deps
+test-systems soak: tools-deps
+tools-deps: deps
+	tools/servers/install.sh alertmanager syslog-ng collectd tinyproxy
+
 .PHONY: chart-tools test-kubernetes
 test-systems soak: chart-tools
 

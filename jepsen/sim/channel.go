@@ -34,6 +34,7 @@ type emitter struct {
 	Batch, Concurrency int
 	Budget             check.Budget
 	Joins, Limited     bool // Limited gives it a rate
+	Structured         bool // webhook.mode
 	selection
 }
 
@@ -86,6 +87,7 @@ func (c channel) drawEmitter(d dice, name string) emitter {
 		e = emitter{Name: name, Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days}
 	}
 	e.Joins = e.Kind == "plugin" && d.oneIn(2)
+	e.Structured = e.Kind == "webhook" && e.Concurrency == 4
 	if c.Order == "total" {
 		e.Concurrency = 1
 	}
@@ -137,7 +139,7 @@ func (c channel) String() string {
 		c.Rate, c.Batch, c.Troubles, flags(", inbound", c.Inbound, ", source", c.Source, ", invalid", c.Invalid, ", garbled", c.Garbled))
 	for _, e := range c.Emitters {
 		text += fmt.Sprintf("  %s: %s, batch %d, concurrency %d, retries for %s, types %v, tenants %v%s\n", e.Name, e.Kind, e.Batch, e.Concurrency,
-			[]string{"four attempts", "days", "seconds"}[e.Budget], e.Types, e.Tenants, flags(", joins", e.Joins, ", rate", e.Limited))
+			[]string{"four attempts", "days", "seconds"}[e.Budget], e.Types, e.Tenants, flags(", joins", e.Joins, ", rate", e.Limited, ", structured", e.Structured))
 	}
 	return text
 }
@@ -155,8 +157,9 @@ func (c channel) spec(p plan) []byte {
 	if c.Inbound {
 		s["source"], s["inbound"] = "/jepsen/"+c.Name+".inbound", object{
 			"scheme": "hmac", "secrets": []string{"${env:" + inboundSecret + "}"}, "hmac": object{"header": "X-Signature"},
-			"id": object{"header": "X-Id"}, "type": object{"field": "/type"}, "key": object{"field": "/key"},
+			"id": object{"header": "X-Id"}, "key": object{"field": "/key"},
 		}
+		s["type_from"] = "/type"
 	}
 	if c.Source {
 		s["sources"] = []object{{"name": c.Name + "-source", "plugin": object{"name": "sim"}}}
@@ -182,6 +185,9 @@ func (e emitter) spec() object {
 	switch e.Kind {
 	case "webhook":
 		s["webhook"], s["classes"] = object{"url": "http://" + destinationAddr + "/d/" + e.Name, "timeout": attemptTimeout.String()}, object{"422": "poison"}
+		if e.Structured {
+			s["webhook"].(object)["mode"] = "structured"
+		}
 	case "plugin":
 		s["plugin"] = object{"name": "sim", "timeout": attemptTimeout.String(), "config": object{"joins": e.Joins}}
 		s["retry"] = object{"ttl": "75h"}

@@ -14,6 +14,10 @@ declare -A versions=(
 	[helm]=4.2.0
 	[axe-core]=4.14.1
 	[nginx]=debian
+	[alertmanager]=debian
+	[syslog-ng]=debian
+	[collectd]=debian
+	[tinyproxy]=debian
 	[kubernetes-1.34]=1.34.3
 	[kubernetes-1.30]=1.30.3
 )
@@ -30,10 +34,21 @@ from_conda() {
 	micromamba create --yes --quiet --prefix "$dir" --override-channels --channel conda-forge "$@"
 }
 
+update_lists() {
+	[ -n "${updated:-}" ] || apt-get update -q >/dev/null || true # only root can, and the lists may be recent enough
+	updated=1
+}
+
+# with_libraries prints the packages, and the libraries that they need and this machine lacks.
+with_libraries() {
+	echo "$@"
+	apt-get install --simulate --no-install-recommends "$@" | awk '$1 == "Inst" && $2 ~ /^lib/ && $3 !~ /^\[/ { print $2 }'
+}
+
 # from_debian only unpacks, because the packages would start their services.
 from_debian() {
 	mkdir -p "$dir"
-	apt-get update -q >/dev/null || true # only root can, and the lists may be recent enough
+	update_lists
 	(cd "$dir" && apt-get download -q "$@" >/dev/null && for package in *.deb; do dpkg -x "$package" .; done && rm ./*.deb)
 }
 
@@ -54,6 +69,14 @@ fetch() {
 	kubernetes-1.34) from_conda kubernetes-{server,client}="$version" kubernetes-helm=4.2.0 etcd=3.4.16 coredns=1.8.4 ;;
 	kubernetes-1.30) from_conda kubernetes-{server,client}="$version" kubernetes-helm=3.19.0 etcd=3.4.16 coredns=1.8.4 ;;
 	nginx) from_debian nginx ;;
+	alertmanager)
+		from_debian prometheus-alertmanager
+		# Debian's build has a fixed path for its templates. This one of the same length is relative, so nothing goes to /usr.
+		LC_ALL=C sed -i 's#/usr/share/prometheus/alertmanager#usr/share/prometheus//alertmanager#g' "$dir/usr/bin/prometheus-alertmanager"
+		;;
+	syslog-ng) update_lists; from_debian $(with_libraries syslog-ng-core syslog-ng-mod-http) ;;
+	collectd) update_lists; from_debian $(with_libraries collectd-core) libyajl2 ;;
+	tinyproxy) from_debian tinyproxy-bin ;;
 	dynalite | axe-core)
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "$name@$version"

@@ -1,0 +1,221 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	cloudevents "github.com/cloudevents/sdk-go/v2"
+	"github.com/stretchr/testify/require"
+
+	"penstock/client"
+	"penstock/event"
+	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/systems"
+)
+
+// The tests in this file take their settings from docs/guides/tools.md.
+
+// printed returns the page's block of code that contains mark. replace holds pairs of old and new texts.
+func printed(t *testing.T, mark string, replace ...string) string {
+	page, err := os.ReadFile("../../docs/guides/tools.md")
+	require.NoError(t, err)
+	blocks := regexp.MustCompile("(?ms)^```[a-z]+\n(.*?)^```$").FindAllStringSubmatch(string(page), -1)
+	i := slices.IndexFunc(blocks, func(m []string) bool { return strings.Contains(m[1], mark) })
+	require.GreaterOrEqual(t, i, 0, "the page has no block with %q", mark)
+	return strings.NewReplacer(replace...).Replace(blocks[i][1])
+}
+
+// toolPath returns a path within a package that tools/servers/install.sh has unpacked. It may have wildcards.
+func toolPath(t *testing.T, name, path string) string {
+	found, _ := filepath.Glob(filepath.Join("../../bin/servers", name, path))
+	require.NotEmpty(t, found, "%s of %s is missing: run make tools-deps", path, name)
+	absolute, err := filepath.Abs(found[0])
+	require.NoError(t, err)
+	return absolute
+}
+
+// startTool writes config to the file "config" of a new directory, and runs a program there. It returns the log's path.
+func startTool(t *testing.T, name, program, config string, args ...string) (log string) {
+	cmd := exec.Command(toolPath(t, name, program), args...)
+	cmd.Dir = t.TempDir()
+	require.NoError(t, os.Symlink(toolPath(t, name, "usr"), filepath.Join(cmd.Dir, "usr"))) // for Alertmanager's templates
+	var libraries []string
+	for _, pattern := range []string{"/lib/*", "/usr/lib/*"} { // unpacked libraries
+		found, _ := filepath.Glob(toolPath(t, name, ".") + pattern)
+		libraries = append(libraries, found...)
+	}
+	cmd.Env = []string{"LD_LIBRARY_PATH=" + strings.Join(libraries, ":")}
+	require.NoError(t, os.WriteFile(filepath.Join(cmd.Dir, "config"), []byte(config), 0o600))
+	log = filepath.Join(cmd.Dir, "log")
+	p, err := launch.Start(cmd, log)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		if p.Kill(); t.Failed() {
+			t.Logf("--- log of %s\n%s", name, tailOf(log, 4000))
+		}
+	})
+	return log
+}
+
+func waitListening(t *testing.T, address string) {
+	eventually(t, time.Minute, address+" listens", func() error {
+		c, err := net.Dial("tcp", address)
+		if err == nil {
+			err = c.Close()
+		}
+		return err
+	})
+}
+
+// toolTarget is one node with tokens, and a channel of the page.
+type toolTarget struct {
+	*process
+	channel string
+	token   string // of a producer
+}
+
+func startToolTarget(t *testing.T, channel string, opts options, replace ...string) toolTarget {
+	opts.nodes, opts.single = 1, true
+	g, k := startGuarded(t, opts, map[string][]string{"root": oneOfEach["root"], "tool": {"producer:" + channel}})
+	file := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(file, []byte(k.tokens["root"]), 0o600))
+	g.run(0, printed(t, "name: "+channel, replace...), "--token-file", file, "channel", "apply", "-f", "-")
+	return toolTarget{g.nodes[0], channel, k.tokens["tool"]}
+}
+
+func (n toolTarget) settings(mark string) string {
+	return printed(n.g.t, mark, "penstock.example:7070", n.http, "TOKEN", n.token)
+}
+
+// events waits until the channel has at least that many events, and returns all.
+func (n toolTarget) events(least uint64) (all []event.Event) {
+	t := n.g.t
+	eventually(t, time.Minute, "the events arrive", func() error { return atLeastAccepted(n.client(), n.channel, least) })
+	for _, s := range tailAll(t, n.process, n.channel) {
+		e, err := event.ParseStructured([]byte(s.raw))
+		require.NoError(t, err)
+		all = append(all, e)
+	}
+	return all
+}
+
+func TestAlertmanagerSendsEachAlertAsOneEvent(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	n, address := startToolTarget(t, "alerts", options{}), launch.FreeAddr(t)
+	startTool(t, "alertmanager", "usr/bin/prometheus-alertmanager", n.settings("# alertmanager.yml"),
+		"--config.file=config", "--storage.path=data", "--web.listen-address="+address, "--cluster.listen-address=")
+	waitListening(t, address)
+	fire := func(alerts string) {
+		req, err := http.NewRequest(http.MethodPost, "http://"+address+"/api/v2/alerts", strings.NewReader(alerts))
+		require.NoError(t, err)
+		req.Header.Set("Content-Type", "application/json")
+		status, answer := roundTrip(t, req)
+		require.Equal(t, 200, status, answer)
+	}
+	fire(`[{"labels":{"alertname":"DiskFull"}},{"labels":{"alertname":"NodeDown"}}]`)
+	require.Len(t, n.events(2), 2)
+
+	// The next notification repeats the alert that still fires.
+	fire(fmt.Sprintf(`[{"labels":{"alertname":"DiskFull"},"endsAt":%q}]`, time.Now().Format(time.RFC3339Nano)))
+	var got []string
+	for _, e := range n.events(3) {
+		got = append(got, e.Type+" "+regexp.MustCompile(`DiskFull|NodeDown`).FindString(string(e.Data)))
+	}
+	require.ElementsMatch(t, []string{"firing DiskFull", "firing NodeDown", "resolved DiskFull"}, got)
+}
+
+func TestSyslogNGSendsEachMessageAsOneEvent(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	n, port := startToolTarget(t, "logs", options{}), launch.Ports(t, 1)
+	config := "@version: current\n" + n.settings("# syslog-ng.conf") +
+		fmt.Sprintf(`log { source { network(ip("127.0.0.1") port(%d)); }; destination(d_penstock); };`, port)
+	startTool(t, "syslog-ng", "usr/sbin/syslog-ng", config, "--foreground", "--stderr", "--no-caps", "--cfgfile=./config",
+		"--persist-file=./persist", "--pidfile=./pid", "--control=./control", "--module-path="+toolPath(t, "syslog-ng", "usr/lib/syslog-ng/[0-9]*"))
+	waitListening(t, launch.Addr(port))
+	c, err := net.Dial("tcp", launch.Addr(port))
+	require.NoError(t, err)
+	defer c.Close()
+	want := []string{"Zürich 100% a b", `{"looks":"like JSON"}`, "gr\xfc\xdfe"}
+	for _, text := range want {
+		fmt.Fprintf(c, "<13>Jan  2 03:04:05 host app: %s\n", text)
+	}
+	var got []string
+	for _, e := range n.events(3) {
+		require.Equal(t, "log.line", e.Type)
+		got = append(got, string(e.Data))
+	}
+	require.Equal(t, want, got)
+}
+
+func TestCollectdSendsEachValueAsOneEventAfterAChallenge(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	n := startToolTarget(t, "metrics", options{})
+	config := fmt.Sprintf("Hostname \"web1\"\nBaseDir \".\"\nPluginDir %q\nTypesDB %q\nInterval 0.1\nLoadPlugin memory\n",
+		toolPath(t, "collectd", "usr/lib/collectd"), toolPath(t, "collectd", "usr/share/collectd/types.db"))
+	startTool(t, "collectd", "usr/sbin/collectd", config+n.settings("# collectd.conf"), "-f", "-C", "config")
+	for _, e := range n.events(20) {
+		require.Equal(t, "memory", e.Type)
+		require.Regexp(t, `^\{"values":\[[^{]*"host":"web1"[^{]*\}$`, string(e.Data))
+	}
+	_, metrics := n.do("GET", "/metrics", "", nil)
+	require.Equal(t, []string{`{channel="metrics",reason="challenge"}`},
+		regexp.MustCompile(`\{channel="metrics",reason="[^"]*"\}`).FindAllString(metrics, -1))
+}
+
+func TestQ28AReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	const text, password = "Zürich 100% a b", "hunter2"
+	arrived := make(chan *cloudevents.Event, 100)
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		e, err := cloudevents.NewEventFromHTTPRequest(r)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		arrived <- e
+	}))
+	t.Cleanup(web.Close)
+	port := launch.Ports(t, 1)
+	log := startTool(t, "tinyproxy", "usr/bin/tinyproxy",
+		"Listen 127.0.0.1\n"+printed(t, "# tinyproxy.conf", "3128", fmt.Sprint(port), "PASSWORD", password), "-d", "-c", "config")
+	waitListening(t, launch.Addr(port))
+	start := func(password, more string) toolTarget {
+		return startToolTarget(t, "trips", options{
+			more: printed(t, "# penstock.yaml") + more, env: []string{"EGRESS_PROXY=http://penstock:" + password + "@" + launch.Addr(port)},
+		}, "http://receiver.example:8080", web.URL)
+	}
+	try := func(n toolTarget) string {
+		result, err := n.client().TestEmitter(t.Context(), "trips", "sdk", "")
+		require.NoError(t, err)
+		require.NotContains(t, fmt.Sprint(result, tailOf(n.logTo, 1<<20)), password)
+		return fmt.Sprint(result.OK, " ", result.Detail)
+	}
+
+	require.Regexp(t, `^false nothing was sent: the proxy 127.0.0.1:\d+ answered CONNECT with 40[17]`, try(start(password+"x", "")))
+	require.Regexp(t, `^false .*deny_private`, try(start(password, "  deny_private: true\n")))
+	require.Empty(t, arrived)
+
+	n := start(password, "")
+	_, err := n.client().Send(t.Context(), "trips", fmt.Appendf(nil, `[{"specversion":"1.0","id":%q,"source":"/s","type":"t","subject":%[1]q,"data":1}]`, text),
+		batchType, client.SendOptions{})
+	require.NoError(t, err)
+	waitDelivered(t, n.client(), "trips", time.Minute)
+	e := <-arrived
+	require.Equal(t, []string{text, text, "1"}, []string{e.ID(), e.Subject(), string(e.Data())})
+	require.Regexp(t, "^true", try(n))
+	require.Contains(t, tailOf(log, 1<<20), "CONNECT "+web.Listener.Addr().String())
+}
