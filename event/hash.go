@@ -27,8 +27,9 @@ func DedupKeyOf(k HashKey, channelIndex uint64, source, id string) [16]byte {
 // IDHashOf returns the hash for looking up an event by id. It is not keyed, so callers must compare the id.
 func IDHashOf(id string) uint64 { return xxhash.Sum64String(id) }
 
-// ContentHashOf hashes an event except for its id, its source and a time set by the server. Duplicates with
-// different hashes conflict.
+// ContentHashOf hashes an event except for its id, its source, its trace context and a time set by the server.
+// Duplicates with different hashes conflict. Only the node that encodes a request computes the hash, and the log keeps
+// it. So a change here cannot make the states of two versions differ.
 func ContentHashOf(e *Event) uint64 {
 	var d xxhash.Digest
 	d.Reset()

@@ -33,7 +33,8 @@ func recordBound(e *Event) int {
 	return n
 }
 
-// appendAttributes appends all but the data; without identity, id, source and a server's time count as empty.
+// appendAttributes appends all but the data; without identity, id, source and a server's time count as empty, and
+// the trace context is left out.
 func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	dst = append(dst, byte(e.DataKind))
 	if identity {
@@ -51,8 +52,17 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	}
 	dst = appendString(dst, e.DataContentType)
 	dst = appendString(dst, e.DataSchema)
-	dst = binary.AppendUvarint(dst, uint64(len(e.Extensions)))
+	count := len(e.Extensions)
 	for _, x := range e.Extensions {
+		if !identity && isTrace(x.Name) {
+			count--
+		}
+	}
+	dst = binary.AppendUvarint(dst, uint64(count))
+	for _, x := range e.Extensions {
+		if !identity && isTrace(x.Name) {
+			continue
+		}
 		dst = append(dst, byte(x.Kind))
 		dst = appendString(dst, x.Name)
 		dst = appendString(dst, x.Value)
