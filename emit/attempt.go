@@ -91,7 +91,7 @@ func (r *runner) request(bs *batchState, retry bool) target.Request {
 // launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
 // a slot, and a permit to be sent. The goroutine reads only the fields of bs that cannot change until it reports.
 func (r *runner) launch(bs *batchState, cause string) {
-	deliveries := bs.deliveries
+	deliveries, prior := bs.deliveries, Prior{Attempts: bs.attempts}
 	r.memory.reserve(bs)
 	r.attempts.Go(func() {
 		d := attemptDone{bs: bs, deliveries: deliveries, cause: cause}
@@ -99,7 +99,7 @@ func (r *runner) launch(bs *batchState, cause string) {
 			d.deliveries, d.gone, d.err = r.reader.reload(r.attemptCtx, bs.first)
 		}
 		if d.err == nil && !d.gone && cause == "" {
-			d.sent = bs.permit.Send(r.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries})
+			d.sent = bs.permit.Send(r.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries, Prior: prior})
 		}
 		r.results <- d
 	})

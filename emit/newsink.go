@@ -45,6 +45,8 @@ type SinkDeps struct {
 	// Plugins and Sender are required for plugin emitters.
 	Plugins PluginSinks
 	Sender  Sender
+	// Trace, if set, wraps each new sink, so that its attempts get spans.
+	Trace func(s Sink, sender Sender, emitter string) Sink
 }
 
 // PluginSinks opens the sinks of plugin emitters.
@@ -66,6 +68,14 @@ func (d SinkDeps) For(ref delivery.EmitterRef, epoch uint64) SinkDeps {
 
 // NewSink creates the sink for an emitter. It does not connect to a webhook's destination.
 func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
+	s, err := sinkOfKind(e, deps)
+	if err != nil || deps.Trace == nil {
+		return s, err
+	}
+	return deps.Trace(s, deps.Sender, e.Name), nil
+}
+
+func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	switch {
 	case e.Kind == spec.KindWebhook && e.Webhook != nil:
 		w := *e.Webhook

@@ -95,7 +95,7 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		return summarize(b, failures)
 	}
 	batch.SettledBelow = settled
-	answer, err := pluginv1.NewSinkClient(p).Deliver(ctx, batch)
+	answer, err := pluginv1.NewSinkClient(p).Deliver(withTrace(ctx, b.Trace()), batch)
 	if err != nil {
 		return failed(err)
 	}

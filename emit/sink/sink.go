@@ -63,9 +63,23 @@ type Batch struct {
 	Replay bool
 	// Job is the id of a replay job that sends resolved events again on purpose, or "".
 	Job string
-	// Prior describes earlier attempts.
+	// Prior describes earlier attempts. A sink gets only their number, and only for a single pending batch.
 	Prior Prior
+	// Span is the context of this attempt's span, if it has one. Sinks use Trace.
+	Span event.Trace
 }
+
+// Trace returns the context that the destination gets beside the events: that of the attempt's span, or else the one
+// that all events share. It may be zero, and it may differ between attempts.
+func (b *Batch) Trace() event.Trace {
+	if b.Span.Parent != "" {
+		return b.Span
+	}
+	return event.SharedTrace(len(b.Deliveries), b.Event)
+}
+
+// Event returns the event of delivery i.
+func (b *Batch) Event(i int) *event.Event { return &b.Deliveries[i].Event }
 
 // Events iterates over the events of the deliveries.
 func (b *Batch) Events() iter.Seq[event.Event] {

@@ -51,6 +51,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 	for name, value := range t.headers {
 		header.Set(name, value)
 	}
+	setTrace(header, b.Trace())
 	now := time.Now()
 	id := messageID(b)
 	header.Set(HeaderID, id)

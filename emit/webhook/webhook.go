@@ -10,6 +10,7 @@
 //	Penstock-Compaction-Id  the batch's id
 //	Penstock-Position       INDEX.ORD of the batch's first event; grows along a lane
 //	Penstock-Repeat-Window  seconds for which the receiver should remember the ids
+//	traceparent, tracestate  sink.Batch.Trace, if there is one
 //
 // Guarantees:
 //   - In binary mode, the body is the event's data byte for byte. The signature covers exactly the bytes

@@ -1,0 +1,16 @@
+package pluginsink
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/metadata"
+
+	"penstock/event"
+)
+
+func TestTheContextOfAnAttemptIsMetadataOfTheCall(t *testing.T) {
+	sent, _ := metadata.FromOutgoingContext(withTrace(t.Context(), event.Trace{Parent: "p", State: "a=1"}))
+	require.Equal(t, metadata.Pairs("traceparent", "p", "tracestate", "a=1"), sent)
+	require.Equal(t, t.Context(), withTrace(t.Context(), event.Trace{}))
+}
