@@ -117,10 +117,11 @@ var arrows = []arrow{
 	{"node/config", with(middle, "node/access")},
 	{"node/telemetry", middle},
 	{"node/history", middle},
+	{"node/tracing", middle},
 	{"node/internal", middle},
 	{"node/storage", nodeBase},
 	{"node/dispatch", with(nodeBase, "node/storage")},
-	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch")},
+	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch", "node/tracing")},
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/search", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/diagnose", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/history")},
@@ -160,6 +161,18 @@ func TestTheStateMachineCannotReachCEL(t *testing.T) {
 		}
 		for _, imported := range s.imports(t) {
 			require.False(t, under(imported, "cel.dev", module+"/internal/filter"), "%s imports %s", s.path, imported)
+		}
+	}
+}
+
+// The arrows keep node/tracing from the state machine, and from everything that it imports.
+func TestOnlyTracingImportsOpenTelemetry(t *testing.T) {
+	for _, s := range sources(t) {
+		if under(s.dir, "node/tracing", "test") {
+			continue
+		}
+		for _, imported := range s.imports(t) {
+			require.False(t, under(imported, "go.opentelemetry.io"), "%s imports %s", s.path, imported)
 		}
 	}
 }

@@ -24,7 +24,8 @@ func TestOnlyTheTargetCallsASink(t *testing.T) {
 			return true
 		})
 	}
-	require.Equal(t, []string{"emit/target/target.go"}, callers)
+	// The second is itself a sink. It only passes the target's call on, within a span.
+	require.Equal(t, []string{"emit/target/target.go", "node/tracing/attempt.go"}, callers)
 }
 
 // isPluginClient recognises the gRPC client of a plugin, whose method is also named Deliver.

@@ -15,7 +15,7 @@ func (n *Node) withConsole(api http.Handler, shared func() ([]byte, bool)) http.
 	if !settings.Enabled {
 		return api
 	}
-	cfg := console.Config{NodeID: n.cfg.Node.ID, API: api, Cores: n.cores, Secret: shared, Logger: n.log}
+	cfg := console.Config{NodeID: n.cfg.Node.ID, API: api, Cores: n.cores, Secret: shared, TraceURL: settings.TraceURL, Logger: n.log}
 	if settings.URL != "" {
 		cfg.URL = strings.TrimSuffix(settings.URL, "/") + "/"
 		cfg.Issuer = &oidc.Login{

@@ -13,7 +13,7 @@ func (n *Node) openIngest() {
 	n.cores = cores.New(runtime.GOMAXPROCS(0))
 	n.ingest = ingest.New(ingestConfig(n.cfg.Limits), ingest.Deps{
 		Machine: n.machine, Cluster: n.cluster, Log: n.wal, Cores: n.cores, Secrets: n.secrets, Metrics: n.registry, Logger: n.log,
-		MaxOpen: int64(n.cfg.DeadLetter.MaxOpen),
+		MaxOpen: int64(n.cfg.DeadLetter.MaxOpen), Tracer: n.tracer,
 	})
 }
 

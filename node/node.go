@@ -46,6 +46,8 @@ import (
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
 	"penstock/node/telemetry"
+	"penstock/node/tracing"
+	"penstock/node/tracing/export"
 	"penstock/wal"
 )
 
@@ -71,6 +73,9 @@ type Node struct {
 
 	offsets      *offsets.Publisher
 	offsetsTable *dynamo.Table // nil without offsets.table
+
+	spans  export.Export
+	tracer *tracing.Tracer // nil if tracing is off
 
 	registry    *prometheus.Registry
 	access      *access.Authorizer
@@ -152,6 +157,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
 	n.history = logread.NewClusterLog(n.cfg.MemberID(), readableLog{n.wal, n.cluster.Repair}, n.machine, n.cluster)
 	n.filters = routing.NewWorkers()
+	n.openTraces()
 	n.openJobs()
 	n.openRunners()
 	n.openRetention()

@@ -38,6 +38,8 @@ type Options struct {
 	Hurry <-chan struct{}
 	// Version of the program, shown to the other nodes.
 	Version string
+	// Traces lets the OTEL_* variables of the process turn tracing on.
+	Traces bool
 	// GossipKeys overrides cluster.gossip_keys, for a cluster in one process with temporary keys.
 	GossipKeys [][]byte
 	// Fatal must end the process after a fault that makes further responses unsafe (I11). Default os.Exit.
@@ -68,6 +70,7 @@ func Run(ctx context.Context, cfg config.Config, opts Options) error {
 	if err != nil {
 		return err
 	}
+	defer n.spans.Close()
 	return n.run(ctx)
 }
 

@@ -12,7 +12,7 @@ import (
 func (n *Node) openSources() {
 	n.sources = source.New(source.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Cluster: n.cluster, Lease: leaseOf(n.cluster), Ingest: n.ingest,
-		Grace: emitterGrace(time.Duration(n.cfg.Drain)), Logger: n.log,
+		Grace: emitterGrace(time.Duration(n.cfg.Drain)), Logger: n.log, Tracer: n.tracer,
 		Supervise: func(info fsm.SourceInfo) source.Supervisor {
 			history := n.machine.HistoryID()
 			return source.Hosted{Supervisor: n.plugins.Supervise(info.Spec.Plugin, &plugin.Instance{

@@ -33,6 +33,9 @@ type ExplainedEvent struct {
 	Type string `json:"type,omitempty"`
 	Key  string `json:"key,omitempty"`  // the order key; only consumers see it
 	Size int    `json:"size,omitempty"` // of the data, in bytes
+	// TraceID is set if the event has a valid trace context. Without TraceSampled, a collector probably lacks the trace.
+	TraceID      string `json:"trace_id,omitempty"`
+	TraceSampled bool   `json:"trace_sampled,omitempty"`
 }
 
 // Delivery is one event at one emitter.

@@ -113,7 +113,9 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 	var running sync.WaitGroup
 	for _, cfg := range configs {
 		running.Go(func() {
-			err := node.Run(ctx, cfg, node.Options{Logger: logger, GossipKeys: keys, Stdout: a.payloadOut(), Hurry: hurry, Ready: func(i node.Info) { ready <- i }})
+			err := node.Run(ctx, cfg, node.Options{
+				Logger: logger, GossipKeys: keys, Stdout: a.payloadOut(), Hurry: hurry, Traces: true, Ready: func(i node.Info) { ready <- i },
+			})
 			if err != nil {
 				errs <- fmt.Errorf("node %s: %w", cfg.Node.ID, err)
 			}

@@ -145,6 +145,11 @@ func explainEvent(w io.Writer, e apitype.ExplainedEvent) {
 	row(w, "channel:", e.Channel)
 	row(w, "position:", e.Position)
 	row(w, "accepted at:", e.AcceptedAt)
+	if e.TraceSampled {
+		row(w, "trace:", e.TraceID)
+	} else if e.TraceID != "" {
+		row(w, "trace:", e.TraceID+" (not sampled)")
+	}
 	for _, d := range e.Deliveries {
 		row(w)
 		row(w, "emitter:", d.Emitter)

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/grpclog"
+
+	"penstock/node/tracing/export"
 )
 
 // gRPC wants its logger before its first use. The node reports a plugin's faults itself.
@@ -16,6 +18,7 @@ func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io
 func captureLibraryLog(logger *slog.Logger) {
 	log.SetFlags(0)
 	log.SetOutput(libraryLog{logger})
+	export.CaptureLibraryLog(logger)
 }
 
 type libraryLog struct{ logger *slog.Logger }

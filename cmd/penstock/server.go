@@ -134,7 +134,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 		}
 	}
 	err = node.Run(ctx, cfg, node.Options{
-		Logger: logger, Level: &level, Stdout: a.payloadOut(), Hurry: hurry, Version: version,
+		Logger: logger, Level: &level, Stdout: a.payloadOut(), Hurry: hurry, Version: version, Traces: true,
 		Standby: func() { started(untilReady, func(context.Context) error { return nil }) },
 		Ready: func(info node.Info) {
 			ready()

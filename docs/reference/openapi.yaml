@@ -2374,6 +2374,10 @@ components:
           type: integer
         source:
           type: string
+        trace_id:
+          type: string
+        trace_sampled:
+          type: boolean
         type:
           type: string
         webhook_id:
@@ -2411,6 +2415,10 @@ components:
           type: integer
         source:
           type: string
+        trace_id:
+          type: string
+        trace_sampled:
+          type: boolean
         type:
           type: string
         webhook_id:

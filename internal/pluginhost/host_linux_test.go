@@ -55,6 +55,7 @@ func requireNoDirectoryLeft(t *testing.T, h *Host) {
 func TestAPluginGetsAPrivatePlaceAndLeavesNothingBehind(t *testing.T) {
 	t.Setenv("PENSTOCK_SECRET_X", "1")
 	t.Setenv("SHARED_X", "1")
+	t.Setenv("OTEL_EXPORTER_OTLP_HEADERS", "key=1")
 	h := hostOf(t, "sleep 600 >/dev/null 2>&1 & echo $! >helper; env >env; exec $SELF")
 	p, err := h.Start(t.Context(), testSpec, testID)
 	require.NoError(t, err)
@@ -66,6 +67,7 @@ func TestAPluginGetsAPrivatePlaceAndLeavesNothingBehind(t *testing.T) {
 	}
 	require.Contains(t, read("env"), "SHARED_X=1")
 	require.NotContains(t, read("env"), "PENSTOCK_")
+	require.NotContains(t, read("env"), "OTEL_")
 	info, err := os.Stat(h.cfg.Dir)
 	require.NoError(t, err)
 	require.EqualValues(t, 0o700, info.Mode().Perm())

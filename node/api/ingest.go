@@ -84,6 +84,7 @@ func (a ingestAPI) receiveEvents(
 		a.deps.Ingest.CountRejected(1)
 		return nil, a.uploadProblem(w, err)
 	}
+	event.AddTrace(events, event.TraceOfHeader(r.Header)) // first, so that the copies are charged
 	charged, ok := held.Keep(ctx, events)
 	if !ok {
 		a.deps.Ingest.CountRejected(len(events))

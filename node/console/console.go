@@ -41,7 +41,9 @@ type Config struct {
 	// with a slash at its end.
 	Issuer Issuer
 	URL    string
-	Logger *slog.Logger
+	// TraceURL, if set, is the address of a trace, with {trace_id} in the place of its id.
+	TraceURL string
+	Logger   *slog.Logger
 }
 
 // Console is the handler of a node's HTTP port. It is safe for concurrent use.

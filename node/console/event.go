@@ -26,6 +26,7 @@ type eventView struct {
 	Data       []token
 	DataType   string
 	Cut        bool
+	TraceURL   string // empty if there is no trace to open
 }
 
 // story is what has happened to the event at one emitter.
@@ -61,6 +62,9 @@ func (v *visit) event() error {
 	}
 	view := eventView{Event: e}
 	view.readEvent()
+	if e.TraceSampled {
+		view.TraceURL = strings.ReplaceAll(v.console.cfg.TraceURL, "{trace_id}", e.TraceID)
+	}
 	for _, d := range firstRows(e.Deliveries) {
 		s := story{Delivery: d, Steps: v.timeline(e.ExplainedEvent, d)}
 		if d.DeadLetterID != "" {

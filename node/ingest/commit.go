@@ -41,7 +41,9 @@ func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, err
 }
 
 // commit checks the events against one version of the spec, and proposes them once.
-func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (Receipt, error) {
+func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (r Receipt, err error) {
+	span := s.deps.Tracer.Ingest(ch.Name, events)
+	defer func() { span.End(r.RequestResult, err) }()
 	checked, poison, err := s.check(ctx, ch, events, policy)
 	if err != nil {
 		s.CountRejected(len(events))
@@ -58,6 +60,7 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	}
 	defer s.returnRoom(ch, bytes)
 	cores.Leave(ctx)
+	span.Commit()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
 		if failed := new(cluster.ProposeError); !errors.As(err, &failed) || failed.Outcome == cluster.Unknown {

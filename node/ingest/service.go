@@ -15,6 +15,7 @@ import (
 	"penstock/internal/cores"
 	"penstock/internal/secret"
 	"penstock/node/ingest/intake"
+	"penstock/node/tracing"
 	"penstock/wal"
 )
 
@@ -37,7 +38,8 @@ type Deps struct {
 	Secrets *secret.Store // of inbound webhooks
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
-	MaxOpen int64 // dead_letter.max_open
+	MaxOpen int64           // dead_letter.max_open
+	Tracer  *tracing.Tracer // nil if tracing is off
 }
 
 // Config holds the limits of ingest.

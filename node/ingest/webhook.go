@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
@@ -69,7 +70,8 @@ func (s *Service) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 			r.Index, _ = s.deps.Machine.Applied()
 			return r, nil
 		}
-		r.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid)
+		event.AddTrace(events, event.TraceOfHeader(request.Header))
+		r.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so a stranger causes none
 		return r, err
 	})
 }

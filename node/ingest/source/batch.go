@@ -11,6 +11,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/node/tracing"
 	"penstock/plugin/pluginv1"
 )
 
@@ -34,6 +35,7 @@ type batch struct {
 	ack      *pluginv1.AckRequest // nil if there is nothing to commit
 	// proposals has the commands for overflow and events. The session sets it.
 	proposals []proposal
+	span      tracing.Ingest // of events
 }
 
 func readRequest(limits event.Limits) *pluginv1.ReadRequest {

@@ -17,6 +17,7 @@ import (
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/node/tracing"
 )
 
 const (
@@ -53,6 +54,7 @@ type Deps struct {
 	// Grace is the time that a stopping source has to commit and acknowledge its current batch.
 	Grace  time.Duration
 	Logger *slog.Logger
+	Tracer *tracing.Tracer // nil if tracing is off
 }
 
 // Service runs sources. It is a prometheus.Collector, and is safe for concurrent use.

@@ -89,6 +89,7 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 		if err != nil {
 			return fmt.Errorf("the plugin broke the protocol: %w", err)
 		}
+		b.span = s.Tracer.Ingest(s.info.Channel, b.events)
 		b.proposals = s.prepare(ctx, b)
 		select {
 		case batches <- b:
@@ -125,14 +126,23 @@ func (s *session) take(ctx, finish context.Context, b *batch) error {
 	if b.ack == nil {
 		return nil
 	}
-	for _, p := range b.proposals {
-		if err := s.commit(ctx, finish, p); err != nil {
-			return err
-		}
+	if err := s.commitAll(ctx, finish, b); err != nil {
+		return err
 	}
 	// The point of no return: the other system may now delete the records.
 	if err := s.plugin.Ack(finish, b.ack); err != nil {
 		return fmt.Errorf("acknowledge: %w", err)
+	}
+	return nil
+}
+
+func (s *session) commitAll(ctx, finish context.Context, b *batch) (err error) {
+	b.span.Commit()
+	defer func() { b.span.End(command.RequestResult{}, err) }()
+	for _, p := range b.proposals {
+		if err := s.commit(ctx, finish, p); err != nil {
+			return err
+		}
 	}
 	return nil
 }

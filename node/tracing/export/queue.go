@@ -1,0 +1,94 @@
+package export
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+
+	"penstock/internal/loop"
+)
+
+// calmAfter is how long no span may be lost until the log reports a recovery. So a collector that is just too slow
+// causes one line, and not two for each request.
+const calmAfter = time.Minute
+
+var errQueueFull = errors.New("spans arrive faster than the collector takes them: sample fewer, or raise OTEL_BSP_MAX_QUEUE_SIZE")
+
+type counters struct{ exported, failed, dropped prometheus.Counter }
+
+func newCounters(reg prometheus.Registerer) counters {
+	spans := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "penstock_trace_spans_total",
+		Help: "Sampled spans by outcome: exported, failed (the collector did not confirm them), dropped (the queue was full).",
+	}, []string{"outcome"})
+	reg.MustRegister(spans)
+	return counters{spans.WithLabelValues("exported"), spans.WithLabelValues("failed"), spans.WithLabelValues("dropped")}
+}
+
+// queue is the library's batch processor with a gate in front. The library would drop spans too, but it tells nobody.
+type queue struct {
+	sdk.SpanProcessor
+	size   int64
+	sender *sender
+}
+
+func newQueue(exporter sdk.SpanExporter, size int, spans counters, log *slog.Logger) *queue {
+	s := &sender{SpanExporter: exporter, spans: spans, failures: loop.Failures{Log: log, Action: "export spans"}}
+	s.life, s.abandon = context.WithCancel(context.Background())
+	return &queue{sdk.NewBatchSpanProcessor(s, sdk.WithMaxQueueSize(size)), int64(size), s}
+}
+
+// OnEnd never blocks.
+func (q *queue) OnEnd(span sdk.ReadOnlySpan) {
+	if s := q.sender; s.waiting.Add(1) > q.size {
+		s.waiting.Add(-1)
+		s.overflowed.Store(true)
+		s.spans.dropped.Inc()
+		return
+	}
+	q.SpanProcessor.OnEnd(span)
+}
+
+// sender counts and reports the results of an exporter. The processor makes one export at a time.
+type sender struct {
+	sdk.SpanExporter
+	spans      counters
+	waiting    atomic.Int64 // spans that have passed the gate, and whose export has not begun
+	overflowed atomic.Bool  // since the last export
+	life       context.Context
+	abandon    context.CancelFunc // ends life, and so all exports
+
+	failures loop.Failures
+	lastLoss time.Time
+}
+
+// ExportSpans returns no error, because the library would hand it to a handler that all nodes of a process share.
+func (s *sender) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) error {
+	s.waiting.Add(-int64(len(spans)))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.life, cancel)()
+	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
+		s.spans.failed.Add(float64(len(spans)))
+		s.noteLoss(fmt.Errorf("%.300s", err)) // it may quote a long answer
+		return nil
+	}
+	s.spans.exported.Add(float64(len(spans)))
+	if s.overflowed.Swap(false) {
+		s.noteLoss(errQueueFull)
+	} else if time.Since(s.lastLoss) >= calmAfter {
+		s.failures.Note(s.life, nil)
+	}
+	return nil
+}
+
+func (s *sender) noteLoss(err error) {
+	s.lastLoss = time.Now()
+	s.failures.Note(s.life, err)
+}
