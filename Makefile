@@ -151,6 +151,13 @@ test-connect: build connect-deps bin/report
 bin/nats-server:
 	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/nats-io/nats-server/v2@v2.15.3
 
+# An OpenTelemetry Collector with one receiver and one exporter. Its own packages are built without optimization. Keep
+# the others at the versions of go.mod, so that they are compiled already.
+test-systems soak: bin/collector
+bin/collector: tools/collector/go.sum tools/collector/main.go
+	$(COMPILE) -C tools/collector build -buildvcs=false -ldflags='-s -w' -o $(CURDIR)/$@ \
+		$(foreach own,go.opentelemetry.io/collector go.opentelemetry.io/contrib gonum.org,-gcflags='$(own)/...=-N -l -dwarf=false') .
+
 # Emulates SQS.
 bin/kumo:
 	$(COMPILE) -C tools/kumo build -o $(CURDIR)/$@ .

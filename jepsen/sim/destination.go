@@ -151,6 +151,9 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		d.run.violation(a.From, "a webhook of %s has no readable event: %v", a.Emitter, err)
 		return
 	}
+	if own := req.Header.Get("Ce-Traceparent"); own != "" && req.Header.Get("Traceparent") != own {
+		d.run.violation(a.From, "a webhook of %s lacks the trace context of its event", a.Emitter)
+	}
 	d.mu.Lock()
 	worst := accepted
 	for _, e := range events {

@@ -158,7 +158,11 @@ func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, q
 	for k, v := range query {
 		q[k] = v
 	}
-	a := c.Do(ctx, http.MethodPost, "/v1/channels/"+op.Channel+"/events", q, "application/cloudevents-batch+json", body)
+	header := http.Header{"Content-Type": {"application/cloudevents-batch+json"}}
+	if rand.IntN(2) == 0 { // each try has another trace context, or none, and still must not conflict with the first
+		header.Set("Traceparent", fmt.Sprintf("00-%032x-%016x-01", rand.Uint64()|1, rand.Uint64()|1))
+	}
+	a := c.DoWith(ctx, http.MethodPost, "/v1/channels/"+op.Channel+"/events", q, header, body)
 	if a.Outcome == client.Done {
 		var answer client.IngestAnswer
 		if err := json.Unmarshal(a.Body, &answer); err != nil {
