@@ -22,13 +22,14 @@ type options struct {
 	rounds, runs, events  int
 	parts                 []string
 	only                  string
+	short                 bool
 	host                  *disturbance // of the current part
 }
 
 // comparisons are the values of -parts. Each returns its tables as Markdown.
 var comparisons = map[string]func(context.Context, options) (string, error){
 	"ingest": compareIngest, "emit": compareEmit, "outbox": compareOutbox, "tls": compareTLS, "builds": compareBuilds,
-	"filters":    compareFilters,
+	"filters": compareFilters, "traces": compareTraces,
 	"connectors": compareConnectors, "distant": compareDistant,
 }
 
@@ -47,14 +48,18 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.StringVar(&o.old, "old", "", "an older penstock, with its penstock-connect beside it, for the parts builds and connectors")
+	flag.StringVar(&o.old, "old", "", "an older penstock, with its penstock-connect beside it, for the parts builds, connectors and traces")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
 	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, connectors, distant, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, traces, connectors, distant, builds")
 	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
+	flag.BoolVar(&o.short, "short", false, "only check that the parts run: once, briefly, and without preparing memory and disk")
 	flag.Parse()
+	if o.short {
+		o.seconds, o.rounds, o.runs = 0.3, 1, 1
+	}
 	o.parts = strings.Split(parts, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -82,10 +87,7 @@ func run(ctx context.Context, o options) error {
 	}
 	defer os.RemoveAll(dir)
 	o.dir = dir
-	if err := touchMemory(dir); err != nil {
-		return err
-	}
-	if err := awaitSteadyDisk(dir); err != nil {
+	if err := prepareMachine(o); err != nil {
 		return err
 	}
 	for _, part := range o.parts {
@@ -99,6 +101,16 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	return nil
+}
+
+func prepareMachine(o options) error {
+	if o.short {
+		return nil
+	}
+	if err := touchMemory(o.dir); err != nil {
+		return err
+	}
+	return awaitSteadyDisk(o.dir)
 }
 
 // publish puts text between the marks of a part in the document, or prints it.

@@ -18,7 +18,8 @@ import (
 // penstock is the system under test, as a user runs it: defaults, dedup on.
 type penstock struct {
 	binary string
-	tlsDir string // certificates from "penstock tls init"; empty for no TLS
+	tlsDir string   // certificates from "penstock tls init"; empty for no TLS
+	env    []string // further variables of the nodes
 	http   []string
 	nodes  []*launch.Process
 }
@@ -47,6 +48,7 @@ func (p *penstock) start(dir string) error {
 	}
 	p.http = nil
 	for _, n := range nodes {
+		n.Env = p.env
 		started, err := n.Start(p.binary)
 		if err != nil {
 			return err

@@ -35,6 +35,7 @@ type Node struct {
 	ID                        string
 	DataDir, Config, Log      string
 	HTTP, Raft, Gossip, Debug string
+	Env                       []string // added to the variables of this process
 }
 
 // LayOut writes the configuration of a cluster into dir, and starts nothing. The nodes are n1, n2 and so on, with
@@ -53,7 +54,7 @@ func LayOut(dir, name string, size int, more func(id string) string) ([]Node, er
 		}
 		id := fmt.Sprint("n", i+1)
 		base := filepath.Join(dir, id)
-		nodes = append(nodes, Node{id, base, base + ".yaml", base + ".log", addrs[0], addrs[1], addrs[2], addrs[3]})
+		nodes = append(nodes, Node{id, base, base + ".yaml", base + ".log", addrs[0], addrs[1], addrs[2], addrs[3], nil})
 		seeds = append(seeds, fmt.Sprintf("%q", addrs[2]))
 	}
 	for _, n := range nodes {
@@ -74,7 +75,9 @@ cluster: {name: %s, seeds: [%s], gossip_keys: ["${file:%s}"]}
 
 // Start runs the node. flags are added to "penstock server".
 func (n Node) Start(binary string, flags ...string) (*Process, error) {
-	return Start(exec.Command(binary, append([]string{"server", "--config", n.Config}, flags...)...), n.Log)
+	cmd := exec.Command(binary, append([]string{"server", "--config", n.Config}, flags...)...)
+	cmd.Env = append(os.Environ(), n.Env...)
+	return Start(cmd, n.Log)
 }
 
 // WriteGossipKey writes a new key into dir, and returns the file's path.
