@@ -34,7 +34,7 @@ export GORACE ?= atexit_sleep_ms=50
 COMPILE := GOGC=400 $(GO)
 
 # UNIT are the package tests. E2E are the tests that start real processes, and the checks of the source tree.
-UNIT = $(shell $(GO) list ./... penstock/client/... penstock/plugin/... | grep -v -e '^penstock/test/' -e '^penstock$$')
+UNIT = $(shell $(GO) list ./... penstock/client/... penstock/plugin/... | grep -vx -e 'penstock/test/.*' -e "$$($(GO) list -m)")
 E2E  = ./test/... .
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 # With "go test -json" as its arguments, REPORT notes the tests that were left out. Without arguments it lists them.
@@ -131,6 +131,11 @@ generate:
 	@command -v protoc >/dev/null || { $(APT_INSTALL) protobuf-compiler; }
 	plugin/generate.sh
 
+# The module has no public address. This gives it one: make module-path MODULE=example.com/you/penstock
+.PHONY: module-path
+module-path:
+	$(GO) run ./tools/modulepath '$(MODULE)'
+
 # Node's driver is only unpacked, because its package cannot be installed next to a Node from another source.
 bin/node_modules:
 	@mkdir -p $@.deb && cd $@.deb && apt-get update -q >/dev/null && apt-get download -q node-pg node-split2 node-xtend && \
@@ -187,7 +192,17 @@ tools-deps: deps
 	tools/servers/install.sh alertmanager syslog-ng collectd tinyproxy
 
 .PHONY: chart-tools test-kubernetes
-test-systems soak: chart-tools
+test-systems soak: chart-tools openapi-tools
+
+# Two generators of clients, and a program that makes requests from the OpenAPI document.
+.PHONY: openapi-tools
+openapi-tools: bin/oapi-codegen
+	@command -v ip >/dev/null || { $(APT_INSTALL) iproute2; }
+	@/usr/bin/python3 -c 'import ensurepip' 2>/dev/null || { $(APT_INSTALL) python3-venv; }
+	tools/servers/install.sh schemathesis openapi-python-client
+
+bin/oapi-codegen:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen@v2.9.0
 
 chart-tools: bin/strict
 	tools/servers/install.sh helm

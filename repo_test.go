@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -20,7 +21,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const module = "penstock"
+// module is the path in go.mod, which "make module-path" changes.
+var module = strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), "_test")
 
 // source is one Go file, with its path from the root of the repository.
 type source struct {
@@ -126,11 +128,14 @@ var arrows = []arrow{
 	{"node/search", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/diagnose", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/history")},
 	{"node/console", []string{"client", "internal"}}, // a client of the API
-	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain", "node/search", "node/diagnose", "node/history")},
+	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain", "node/search", "node/diagnose", "node/history",
+		"docs/reference")},
 	{"node", middle},
 
 	{"cmd", with(middle, "node", "client", "deploy/helm")},
 	{"deploy/helm", nil},
+	{"docs/reference", nil},
+	{"tools/modulepath", nil},
 	{"connect", []string{"plugin"}},
 	// The simulator runs the nodes. Its checkers are those of the fault harness.
 	{"jepsen/sim", with(base, "node", "cluster/clock", "cluster/datadir", "wal/bucket", "jepsen")},

@@ -46,7 +46,7 @@ type ResolvedLetter struct {
 	Channel    string   `json:"channel,omitempty"`
 	Emitter    string   `json:"emitter,omitempty"`
 	Position   Position `json:"position"`
-	State      string   `json:"state"` // replayed | discarded
+	State      string   `json:"state"` // replayed | discarded | filtered
 	ResolvedAt string   `json:"resolved_at"`
 }
 

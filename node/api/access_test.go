@@ -147,6 +147,9 @@ var mayDo = map[string]string{
 	"GET /metrics":                                            "viewer operator admin",
 	"POST /v1/channels/{channel}/inbound":                     "everybody",
 	"GET /v1/channels/{channel}/inbound":                      "everybody",
+	"POST /v1/channels/{channel}/events.json":                 "producer",
+	"GET /openapi.yaml":                                       "everybody",
+	"GET /v1/channels/{channel}/events.json":                  "consumer",
 	"GET /healthz":                                            "everybody",
 	"GET /readyz":                                             "everybody",
 }

@@ -143,7 +143,7 @@ type answer struct {
 	body   string
 }
 
-// call makes one request. headers are "Name: value".
+// call makes one request, and requires an answer that the OpenAPI document allows. headers are "Name: value".
 func (s *surface) call(method, path, body string, headers ...string) answer {
 	s.t.Helper()
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
@@ -162,7 +162,11 @@ func (s *surface) call(method, path, body string, headers ...string) answer {
 	}
 	w := httptest.NewRecorder()
 	s.api.ServeHTTP(w, r)
-	return answer{t: s.t, code: w.Code, header: w.Header(), body: w.Body.String()}
+	a := answer{t: s.t, code: w.Code, header: w.Header(), body: w.Body.String()}
+	if _, pattern := s.api.mux.Handler(r); method != http.MethodHead {
+		a.requireDocumented(pattern)
+	}
+	return a
 }
 
 func (s *surface) get(path string) answer { s.t.Helper(); return s.call("GET", path, "") }

@@ -120,6 +120,7 @@ func TestSec19FewLargeAnswersOfARouteAreInMemory(t *testing.T) {
 		built, large := make(chan struct{}, 100), make([]byte, slowPart+1)
 		s.stub("GET /metrics", s.api.paged(handler{serve: func(w http.ResponseWriter, _ *http.Request) {
 			built <- struct{}{}
+			w.Header().Set("Content-Type", "text/plain")
 			_, _ = w.Write(large)
 		}}).serve)
 		s.get("/metrics").ok(nil)

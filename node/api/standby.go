@@ -14,8 +14,9 @@ import (
 
 const standbyScrapes = 4 // at once
 
-// Standby answers for a node that does not hold the log in the bucket. It serves /healthz and /metrics. All other
-// requests get 503, so that clients and load balancers try another address. It is safe for concurrent use.
+// Standby answers for a node that does not hold the log in the bucket. It serves /healthz, /metrics and
+// /openapi.yaml. All other requests get 503, so that clients and load balancers try another address.
+// It is safe for concurrent use.
 type Standby struct {
 	nodeID      string
 	access      *access.Authorizer
@@ -50,6 +51,8 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, apitype.Health{NodeID: s.nodeID, Status: "ok"})
 	case path == "/readyz":
 		s.refusal(r, apitype.KindNotReady, "not ready").write(w)
+	case path == "/openapi.yaml":
+		serveOpenAPI(w, r)
 	case path != "/metrics":
 		s.refusal(r, apitype.KindNoLeader, "standby").notCommitted().write(w)
 	case s.openMetrics || mayView(s.access, r):

@@ -1,10 +1,12 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -41,8 +43,20 @@ const (
 	skipMark = 1 << 31
 )
 
-// tail returns a channel's events in order, up to this node's applied index.
-func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
+// The two forms of a page. Each has a route of its own, because generated clients neither send Accept nor choose a
+// decoder by the answer's type.
+const (
+	pageOfLines = "application/x-ndjson"
+	pageAsArray = "application/json"
+)
+
+// tail returns the handler for one form of a page.
+func (a tailAPI) tail(form string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) { a.servePage(w, r, form) }
+}
+
+// servePage returns a channel's events in order, up to this node's applied index.
+func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) {
 	q, prob := tailQueryOf(r)
 	if prob != nil {
 		prob.write(w)
@@ -77,9 +91,12 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	if !q.exact && next.Index < first {
 		next.Ordinal |= skipMark
 	}
+	if form == pageAsArray {
+		body = arrayOfLines(body)
+	}
 	applied := a.deps.Cluster.Applied()
 	h := w.Header()
-	h.Set("Content-Type", "application/x-ndjson")
+	h.Set("Content-Type", form)
 	h.Set("Cache-Control", "no-store")
 	h.Set("Penstock-Next", next.String())
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
@@ -301,6 +318,19 @@ func appendTailLine(body []byte, e *event.Event, p event.Position) []byte {
 		event.Extension{Name: "penstockindex", Value: strconv.FormatUint(p.Index, 10), Kind: event.ExtensionInteger},
 		event.Extension{Name: "penstockordinal", Value: strconv.FormatUint(uint64(p.Ordinal), 10), Kind: event.ExtensionInteger})
 	return append(body, '\n')
+}
+
+// arrayOfLines turns a page into a JSON array, in its own buffer. An event has no line break within it.
+func arrayOfLines(page []byte) []byte {
+	if len(page) == 0 {
+		return append(page, "[]\n"...)
+	}
+	for rest := page; len(rest) > 0; {
+		end := bytes.IndexByte(rest, '\n')
+		rest[end], rest = ',', rest[end+1:]
+	}
+	page[len(page)-1] = ']'
+	return append(slices.Insert(page, 0, '['), '\n')
 }
 
 func readProblem(err error) *problem {

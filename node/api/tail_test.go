@@ -417,3 +417,30 @@ func TestTailSinceSkipsEarlierEvents(t *testing.T) {
 	}
 	s.get(ordersPath+"?since=5m").problem(400, "bad-request")
 }
+
+func TestAPageAsAnArrayHasTheSameEventsAndTheSameNextPage(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	require.JSONEq(t, "[]", s.get("/v1/channels/orders/events.json").ok(nil).body)
+	s.call("POST", "/v1/channels/orders/events", "{\n  \"text\": \"two\\nlines\"\n}", "Content-Type: application/json").ok(nil)
+	s.call("POST", "/v1/channels/orders/events", batch("a", "b", "c"), batchType).ok(nil)
+	for _, query := range []string{"?limit=1", "?limit=3", ""} {
+		lines, array := s.get("/v1/channels/orders/events"+query), s.get("/v1/channels/orders/events.json"+query)
+		require.JSONEq(t, "["+strings.ReplaceAll(strings.TrimSpace(lines.body), "\n", ",")+"]", array.body)
+		require.Equal(t, lines.page().next, array.header.Get("Penstock-Next"))
+	}
+}
+
+func TestAPageAsAnArrayCanBeSentToAnotherChannel(t *testing.T) {
+	s := newSurface(t)
+	other := orders()
+	other.Name = "other"
+	s.Put(orders())
+	s.Put(other)
+	s.call("POST", "/v1/channels/orders/events", batch("a", "b"), batchType).ok(nil)
+	page := s.get("/v1/channels/orders/events.json").ok(nil).body
+	s.call("POST", "/v1/channels/other/events.json", page, "Content-Type: text/plain").problem(415, "unsupported-media-type")
+	s.call("POST", "/v1/channels/other/events.json", `{"order": 1}`, "Content-Type: application/json").problem(400, "bad-event")
+	s.call("POST", "/v1/channels/other/events.json", page, "Content-Type: application/json; charset=utf-8").ok(nil)
+	require.Equal(t, []string{"a", "b"}, s.get("/v1/channels/other/events").page().ids)
+}

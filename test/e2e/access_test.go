@@ -137,7 +137,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 		if method == http.MethodGet || method == http.MethodDelete {
 			body = ""
 		}
-		public := path == "/healthz" || path == "/readyz" || strings.HasSuffix(path, "/inbound")
+		public := path == "/healthz" || path == "/readyz" || path == "/openapi.yaml" || strings.HasSuffix(path, "/inbound")
 		for _, p := range []*process{leader, follower} {
 			for name := range oneOfEach {
 				if method == http.MethodDelete && (name == "admin" || name == "root") && strings.HasSuffix(path, "/orders") {

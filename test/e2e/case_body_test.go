@@ -29,7 +29,7 @@ func TestF08NoRouteIgnoresPartOfABody(t *testing.T) {
 	tried := 0
 	for route := range matrix(t) {
 		method, pattern, _ := strings.Cut(route, " ")
-		if method == "GET" || strings.HasSuffix(pattern, "/events") || strings.HasSuffix(pattern, "/inbound") { // events have their own rules
+		if method == "GET" || strings.Contains(pattern, "/events") || strings.HasSuffix(pattern, "/inbound") { // events have their own rules
 			continue
 		}
 		tried++

@@ -1,0 +1,145 @@
+package openapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"penstock/client"
+	"penstock/internal/testkit/launch"
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
+)
+
+const (
+	token    = "pst_the-token-of-root-in-this-test-0123456789"
+	patience = time.Minute
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(pluginv1.CookieKey) != "" {
+		plugin.Serve(map[string]plugin.Connector{"gap": {Source: gap{}}})
+		return
+	}
+	m.Run()
+}
+
+// gap is a source that always stops at a gap.
+type gap struct{}
+
+func (gap) Describe(*plugin.Instance) (*plugin.Description, error)    { return &plugin.Description{}, nil }
+func (gap) Check(context.Context, *plugin.Instance) []*plugin.Finding { return nil }
+func (gap) Cleanup(context.Context, *plugin.Instance) error           { return nil }
+
+func (gap) Open(context.Context, *plugin.OpenSourceRequest) (plugin.Source, error) {
+	return nil, plugin.Gap(errors.New("records are deleted"))
+}
+
+// node is a real node with a token. Its destination refuses each event once.
+type node struct {
+	t           *testing.T
+	dir, url    string
+	api         *client.Client
+	destination string
+}
+
+// startNode adds the top-level sections in more to the configuration.
+func startNode(t *testing.T, more string) *node {
+	n := &node{t: t, dir: t.TempDir()}
+	var seen sync.Map
+	destination := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, again := seen.LoadOrStore(r.URL.Path+r.Header.Get("webhook-id"), true); !again {
+			http.Error(w, "currency is required", http.StatusUnprocessableEntity)
+		}
+	}))
+	t.Cleanup(destination.Close)
+	tokens := n.write("tokens.yaml", fmt.Sprintf(`tokens: [{name: ada, hash: "sha256:%x", allow: [admin, operator, "producer:*", "consumer:*"]}]`,
+		sha256.Sum256([]byte(token))))
+	self, err := os.Executable()
+	require.NoError(t, err)
+	more += fmt.Sprintf(`wal: {segment_bytes: 4MiB}
+dead_letter: {scan: 1h}
+plugins: {executables: ["gap=%s"]}
+auth: {tokens: "${file:%s}"}
+emitters: {file_dirs: [%q]} # generated specs must write nowhere else
+`, self, tokens, t.TempDir())
+	nodes, err := launch.LayOut(n.dir, "shop", 1, func(string) string { return more })
+	require.NoError(t, err)
+	binary, err := launch.Binary()
+	require.NoError(t, err)
+	process, err := nodes[0].Start(binary)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		log, _ := os.ReadFile(nodes[0].Log)
+		assert.False(t, process.Ended(), "the node has exited:\n%s", log[max(0, len(log)-3000):])
+		process.Kill()
+	})
+	n.url, n.destination = "http://"+nodes[0].HTTP, destination.URL
+	n.api, err = client.New(client.Config{Addresses: []string{n.url}, Token: token})
+	require.NoError(t, err)
+	t.Cleanup(n.api.Close)
+	n.eventually(func() error { return n.api.Ready(t.Context()) })
+	return n
+}
+
+func (n *node) eventually(try func() error) {
+	n.t.Helper()
+	require.EventuallyWithT(n.t, func(c *assert.CollectT) { assert.NoError(c, try()) }, patience, 20*time.Millisecond)
+}
+
+// call requires a success, and returns the answer's body.
+func (n *node) call(method, path, body string, header ...string) string {
+	n.t.Helper()
+	r, err := http.NewRequestWithContext(n.t.Context(), method, n.url+path, strings.NewReader(body))
+	require.NoError(n.t, err)
+	r.Header.Set("Authorization", "Bearer "+token)
+	r.Header.Set("Content-Type", "application/json")
+	for i := 0; i < len(header); i += 2 {
+		r.Header.Set(header[i], header[i+1])
+	}
+	answer, err := http.DefaultClient.Do(r)
+	require.NoError(n.t, err)
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	require.NoError(n.t, err)
+	require.Less(n.t, answer.StatusCode, 300, "%s %s: %s", method, path, text)
+	return string(text)
+}
+
+func (n *node) write(name, text string) (path string) {
+	path = filepath.Join(n.dir, name)
+	require.NoError(n.t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// run starts a program in the node's directory. Its environment has the node's address and the token.
+func (n *node) run(name string, args ...string) string {
+	n.t.Helper()
+	cmd := exec.CommandContext(n.t.Context(), name, args...)
+	cmd.Dir, cmd.Env = n.dir, append(os.Environ(), "URL="+n.url, "TOKEN="+token, "DESTINATION="+n.destination)
+	out, err := cmd.CombinedOutput()
+	require.NoError(n.t, err, "%s %q\n%s", name, args, out)
+	return string(out)
+}
+
+// installed returns the path of a program that "make openapi-tools" puts into bin.
+func installed(t *testing.T, name string) string {
+	path, err := filepath.Abs(filepath.Join("../../bin", name))
+	require.NoError(t, err)
+	require.FileExists(t, path, "run make openapi-tools")
+	return path
+}

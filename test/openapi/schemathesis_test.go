@@ -1,0 +1,143 @@
+package openapi
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"penstock/client/apitype"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/testtable"
+)
+
+// needSecondNode are the operations that cannot succeed in a cluster of one.
+var needSecondNode = []string{"addMember", "removeMember", "demoteMember", "replaceMember", "transferLeadership"}
+
+func TestSchemathesisFindsNo500AndNoAnswerOutsideTheDocument(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	if !isolated(t) {
+		return
+	}
+	table := testtable.Start(t)
+	n := startNode(t, fmt.Sprintf("offsets: {table: %s, endpoint: %q}\n", testtable.Name, table.URL))
+	config := n.write("schemathesis.toml", n.prepare())
+	before := n.successes()
+	before["GET /metrics"]++ // that request
+	examples, seed := "10", []string{"--seed", "1"}
+	if os.Getenv("PENSTOCK_FULL") == "1" {
+		examples, seed = "100", nil
+	}
+	t.Log(n.run(installed(t, "servers/schemathesis/bin/schemathesis"), append([]string{
+		"--config-file", config, "run", n.url + "/openapi.yaml", "--max-examples", examples, "--continue-on-failure",
+	}, seed...)...))
+	after := n.successes()
+
+	var document struct {
+		Paths map[string]map[string]struct {
+			ID string `yaml:"operationId"`
+		}
+	}
+	require.NoError(t, yaml.Unmarshal([]byte(n.call("GET", "/openapi.yaml", "")), &document))
+	var without []string
+	for path, operations := range document.Paths {
+		for method, operation := range operations {
+			route := strings.ToUpper(method) + " " + path
+			if after[route] == before[route] && !slices.Contains(needSecondNode, operation.ID) {
+				without = append(without, operation.ID)
+			}
+		}
+	}
+	require.Empty(t, without, "these operations never succeeded")
+}
+
+// isolated reports whether this process has a network without a way out. If not, it runs the test in one that has.
+// Schemathesis invents webhook URLs, and the node would call them.
+func isolated(t *testing.T) bool {
+	const inside = "PENSTOCK_TEST_ISOLATED"
+	if os.Getenv(inside) != "" {
+		_, err := net.Dial("udp", "192.0.2.1:9")
+		require.ErrorContains(t, err, "unreachable")
+		return true
+	}
+	self, err := os.Executable()
+	require.NoError(t, err)
+	args := []string{"--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh", self, "-test.v", "-test.run", "^" + t.Name() + "$"}
+	if os.Getuid() != 0 {
+		args = append([]string{"--map-root-user"}, args...)
+	}
+	cmd := exec.CommandContext(t.Context(), "unshare", args...)
+	cmd.Env = slices.Concat(os.Environ(), testbucket.Env, []string{inside + "=1", "PENSTOCK_SECRET_HOOK=" + hookSecret})
+	out, err := cmd.CombinedOutput()
+	t.Logf("%s", out)
+	require.NoError(t, err)
+	require.Contains(t, string(out), "--- PASS: "+t.Name())
+	return false
+}
+
+const hookSecret = "the-secret-of-this-test"
+
+// prepare creates what the document's examples name. It returns a configuration with the ids that the node has chosen.
+func (n *node) prepare() string {
+	hook := func(name string) string {
+		return fmt.Sprintf(`{"name": %q, "kind": "webhook", "start": "earliest", "webhook": {"url": "%s/%[1]s"}}`, name, n.destination)
+	}
+	source := func(name string) string { return fmt.Sprintf(`{"name": %q, "plugin": {"name": "gap"}}`, name) }
+	n.call("PUT", "/v1/channels/orders", fmt.Sprintf(`{"semantics": "at-least-once", "order": "none",
+		"inbound": {"scheme": "github", "secrets": ["${env:PENSTOCK_SECRET_HOOK}"]}, "sources": [%s, %s, %s], "emitters": [%s, %s, %s]}`,
+		source("bank"), source("skipped"), source("retried"), hook("billing"), hook("slow"), hook("cancelled")))
+	var sent apitype.SendResult
+	n.decode(&sent, n.call("POST", "/v1/channels/orders/events?detail=1&source=erp&partition=0&offset=1:0", strings.Repeat("{}\n", 5),
+		"Content-Type", "application/x-ndjson", "Idempotency-Key", "first"))
+	var letters apitype.DeadLetterPage
+	n.eventually(func() error {
+		n.decode(&letters, n.call("GET", "/v1/dlq", ""))
+		if gaps := strings.Count(n.call("GET", "/v1/channels/orders/sources", ""), "gap_since"); len(letters.DeadLetters) < 15 || gaps < 3 {
+			return fmt.Errorf("%d dead letters and %d gaps", len(letters.DeadLetters), gaps)
+		}
+		return nil
+	})
+	job := func(emitter string) string {
+		var started apitype.Job
+		n.decode(&started, n.call("POST", "/v1/jobs", `{"kind": "dead_letters", "channel": "orders", "rate": "1/h", "emitter": "`+emitter+`"}`))
+		return started.ID
+	}
+	signature := hmac.New(sha256.New, []byte(hookSecret))
+	signature.Write([]byte(`{"action": "opened"}`)) // the document's example
+	config, err := os.ReadFile("testdata/schemathesis.toml")
+	require.NoError(n.t, err)
+	return strings.NewReplacer(
+		"SLOW_JOB", job("slow"), "CANCELLED_JOB", job("cancelled"), "LETTER", letters.DeadLetters[0].ID,
+		"POSITION", sent.Events[0].Position.String(), "SIGNATURE", fmt.Sprintf("%x", signature.Sum(nil)),
+	).Replace(string(config))
+}
+
+func (n *node) decode(into any, text string) {
+	require.NoError(n.t, json.Unmarshal([]byte(text), into))
+}
+
+// successes counts by route, from the node's own metrics. It requires that no request got 500.
+func (n *node) successes() map[string]int {
+	out := map[string]int{}
+	line := regexp.MustCompile(`(?m)^penstock_node_requests_total\{code="(\d+)",route="(.*)"\} (\d+)$`)
+	for _, m := range line.FindAllStringSubmatch(n.call("GET", "/metrics", ""), -1) {
+		require.NotEqual(n.t, "500", m[1], m[2])
+		if count, _ := strconv.Atoi(m[3]); m[1][0] == '2' {
+			out[strings.ReplaceAll(m[2], "...", "")] += count
+		}
+	}
+	return out
+}
