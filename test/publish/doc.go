@@ -1,0 +1,2 @@
+// Package publish tests that the modules client and plugin work for others once the repository has an address.
+package publish
