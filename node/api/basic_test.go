@@ -28,7 +28,7 @@ func TestATokenIsAPasswordOnlyForSendingEvents(t *testing.T) {
 		require.Equal(t, []string{`Bearer realm="penstock"`, `Basic realm="penstock"`}, a.header.Values("WWW-Authenticate"))
 	}
 	for _, r := range s.api.table() {
-		if r.need.Public() || r.door == forProducers {
+		if r.need.Public() || r.takes == fromProducers {
 			continue
 		}
 		method, path, _ := strings.Cut(strings.NewReplacer("{", "", "}", "", "...", "").Replace(r.pattern), " ")

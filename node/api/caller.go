@@ -50,7 +50,7 @@ func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err erro
 		return ctx, nil
 	}
 	identify := c.auth.Identify
-	if r.door == forProducers {
+	if r.takes == fromProducers {
 		identify = c.auth.IdentifyBasic
 	}
 	if c.Actor, err = identify(q); err != nil {
@@ -92,7 +92,7 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 		w.Header().Set("WWW-Authenticate", `Bearer realm="penstock"`)
 		detail := "this route needs " + r.need.String() + ": Authorization: Bearer TOKEN, " +
 			"with a token from this node's token file or a JWT from its auth.issuer"
-		if r.door == forProducers && !access.FromBrowser(q) { // a browser would ask its user for a password
+		if r.takes == fromProducers && !access.FromBrowser(q) { // a browser would ask its user for a password
 			w.Header().Add("WWW-Authenticate", `Basic realm="penstock"`)
 			detail += "; the token may also be the password of Basic auth"
 		}

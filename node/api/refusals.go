@@ -12,12 +12,12 @@ import (
 	"penstock/client/apitype"
 )
 
-// door is the way in which a route takes events. The zero value is a route that takes none.
-type door uint8
+// senders says from whom a route takes events. The zero value is a route that takes none.
+type senders uint8
 
 const (
-	forProducers door = iota + 1
-	forWebhooks
+	fromProducers senders = iota + 1
+	fromWebhooks
 )
 
 // The titles of the problems whose kind is too broad for the reason of a refusal.
@@ -37,13 +37,13 @@ func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *ca
 	if recorder == nil || recorder.problem == nil {
 		return
 	}
-	key := refusal{reason: reasonOf(recorder.problem, q, r.door)}
+	key := refusal{reason: reasonOf(recorder.problem, q, r.takes)}
 	switch {
 	case key.reason == "":
 		return
 	case key.reason == apitype.KindNoSuchChannel:
 		key.channel = unknownChannel
-	case r.door != 0 && a.metrics.refusals.exists(c.channel):
+	case r.takes != 0 && a.metrics.refusals.exists(c.channel):
 		key.channel = c.channel
 	}
 	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != "challenge" {
@@ -53,21 +53,21 @@ func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *ca
 }
 
 // reasonOf returns the label for a problem, or "" if the problem does not count as a refusal.
-func reasonOf(p *problem, q *http.Request, through door) string {
+func reasonOf(p *problem, q *http.Request, takes senders) string {
 	switch kind := strings.TrimPrefix(p.Type, apitype.ProblemPrefix); {
-	case through == forWebhooks && kind == apitype.KindNoSuchChannel:
+	case takes == fromWebhooks && kind == apitype.KindNoSuchChannel:
 		return ""
-	case through == forWebhooks && kind == apitype.KindUnauthorized:
+	case takes == fromWebhooks && kind == apitype.KindUnauthorized:
 		return "signature"
-	case through == forWebhooks:
+	case takes == fromWebhooks:
 		return "inbound"
-	case through == forProducers && kind == apitype.KindUnauthorized && !hasCredential(q):
+	case takes == fromProducers && kind == apitype.KindUnauthorized && !hasCredential(q):
 		return "challenge" // many programs send their password only after a 401
 	case kind == apitype.KindUnauthorized, kind == apitype.KindForbidden:
 		return kind
 	case p.Title == titleUnverified:
 		return "unverified"
-	case through != forProducers, p.Committed == "unknown":
+	case takes != fromProducers, p.Committed == "unknown":
 		return ""
 	case kind == apitype.KindQuota:
 		return "quota"

@@ -33,8 +33,8 @@ type route struct {
 	change bool
 	// action names the route in the audit record of a 403.
 	action string
-	// door marks a route that takes events. Its refusals are counted by channel. That of producers takes Basic auth.
-	door door
+	// takes marks a route that takes events. Its refusals are counted by channel. That of producers takes Basic auth.
+	takes senders
 	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool
 	// handle comes from typed or typedBody, unless it writes its own answer.
@@ -80,12 +80,12 @@ func (a *API) table() []route {
 	return []route{
 		{pattern: "POST /v1/channels/{channel}/events", need: needProducer, query: q("source", "partition", "offset", "detail", "timeout"),
 			headers: []string{"Idempotency-Key", "Penstock-Key", "Penstock-Source", "Penstock-Type", "traceparent", "tracestate"},
-			body:    eventsBody, change: true, door: forProducers, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
+			body:    eventsBody, change: true, takes: fromProducers, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
 		{pattern: "POST /v1/channels/{channel}/events.json", need: needProducer, query: q("source", "partition", "offset", "detail", "timeout"),
 			headers: []string{"traceparent", "tracestate"},
-			body:    eventsBody, change: true, door: forProducers, handle: handler{serve: asBatch(ingest.ingest), request: anything, answer: jsonOf[apitype.SendResult]()}},
+			body:    eventsBody, change: true, takes: fromProducers, handle: handler{serve: asBatch(ingest.ingest), request: anything, answer: jsonOf[apitype.SendResult]()}},
 		{pattern: "POST /v1/channels/{channel}/inbound", need: needNothing, // the handler demands a signature
-			body: eventsBody, change: true, door: forWebhooks, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
+			body: eventsBody, change: true, takes: fromWebhooks, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
 		{pattern: "GET /v1/channels/{channel}/inbound", need: needNothing, handle: handler{serve: webhooks.probe, answer: media("text/plain")}},
 		{pattern: "GET /v1/channels/{channel}/events", need: needConsumer, query: q("from", "since", "limit", "wait"),
 			handle: handler{serve: tail.tail(pageOfLines), answer: lines}},
