@@ -5,6 +5,12 @@ import (
 	"time"
 )
 
+// The headers of an answer to an ingest request. Their values are node ids. HeaderLeader is absent if the node knows no leader.
+const (
+	HeaderNode   = "Penstock-Node"
+	HeaderLeader = "Penstock-Leader"
+)
+
 // SendResult is the answer to an ingest request, whose events are all committed.
 type SendResult struct {
 	Index      uint64      `json:"index"` // of the log entry
@@ -25,6 +31,8 @@ type SentEvent struct {
 	Conflict    bool      `json:"conflict,omitempty"`
 	// Deduplicated is false for an id that the server made. Sending that event again makes another event.
 	Deduplicated bool `json:"deduplicated"`
+	// Poisoned means that the event is invalid for the channel, which keeps it as poison.
+	Poisoned bool `json:"poisoned,omitempty"`
 }
 
 // SourceOffset is a producer's progress in one partition of its source. The server never lowers a field.

@@ -6686,6 +6686,8 @@ components:
           type: string
         id:
           type: string
+        poisoned:
+          type: boolean
         position:
           description: 'A place in the log: INDEX.ORDINAL.'
           example: "737.11"

@@ -45,6 +45,8 @@ type Cluster interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 	Now() time.Time
 	Status() cluster.Status
+	Leader() string
+	IsLeader() bool
 	Applied() uint64
 	Members() []cluster.Member
 	Outsiders() []cluster.Outsider

@@ -21,6 +21,7 @@ type ingestAPI struct{ *backend }
 
 // ingest accepts all events of a request or none. It answers 200 only after an fsync on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
+	a.nameLeader(w.Header())
 	if prob := a.charge(r.Context(), 0, 0); prob != nil { // spares parsing the body
 		prob.write(w)
 		return
@@ -129,7 +130,7 @@ func detail(result ingest.Receipt) []apitype.SentEvent {
 	out := make([]apitype.SentEvent, len(result.Events))
 	for i, e := range result.Events {
 		out[i] = apitype.SentEvent{
-			ID: e.ID, Source: e.Source, Deduplicated: !e.ServerID,
+			ID: e.ID, Source: e.Source, Deduplicated: !e.ServerID, Poisoned: result.Poison != nil && result.Poison[i],
 			Position: apitype.Position{Index: result.Index, Ordinal: result.FirstOrdinal + uint32(i)},
 		}
 	}

@@ -1,6 +1,9 @@
 package ingest
 
 import (
+	"fmt"
+	"slices"
+
 	"penstock/fsm"
 	"penstock/node/storage/retention"
 	"penstock/wal"
@@ -63,8 +66,9 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 	if retention.LetterUse(own, all, s.deps.MaxOpen).Fits(min(int64(letters), s.deps.MaxOpen/16)) {
 		return nil
 	}
-	return refuse(ShareFull, "the request has %d invalid events, but channel %s has its share of the open dead letters, %d of %d; "+
+	err := fmt.Errorf("the request has %d invalid events, but channel %s has its share of the open dead letters, %d of %d; "+
 		"send valid events, replay or discard its dead letters, or raise dead_letter.max_open", events, ch.Name, own.Letters, s.deps.MaxOpen)
+	return &Error{ShareFull, &PoisonError{err, slices.Index(poison, true)}}
 }
 
 // dedupFull names the dedup limit that a request has hit.

@@ -23,6 +23,8 @@ type Receipt struct {
 	command.RequestResult
 	// Events are the request's events, with the ids and keys that the channel has derived.
 	Events []event.Event
+	// Poison marks the invalid ones among Events. It is nil if all are valid.
+	Poison []bool
 }
 
 // untilCurrent calls try, and calls it again with the latest spec for as long as the spec turns out to be stale.
@@ -74,7 +76,7 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	s.events.accepted.Add(float64(result.Accepted))
 	s.events.duplicate.Add(float64(result.Duplicates))
 	s.events.poisoned.Add(float64(result.Poisoned))
-	return Receipt{result, checked}, nil
+	return Receipt{result, checked, poison}, nil
 }
 
 // check is intake.Checker.Check with the errors of this package. It refuses poison for which there is no room.

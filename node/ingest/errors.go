@@ -17,6 +17,15 @@ func (e *Error) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
+// PoisonError is in the chain of an error if a request was refused only for its invalid events.
+type PoisonError struct {
+	Err     error
+	Ordinal int // of the first one
+}
+
+// Error returns the text of Err.
+func (e *PoisonError) Error() string { return e.Err.Error() }
+
 // Reason says why a request failed.
 type Reason uint8
 

@@ -31,6 +31,10 @@ func TestSec03OnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
 	_, err := s.Accept(t.Context(), evil, nil, poison)
 	require.Equal(t, ShareFull, ReasonOf(err))
 	require.Regexp(t, "channel evil .* 875 of 1000.*discard.*dead_letter.max_open", err)
+	_, err = s.Accept(t.Context(), evil, nil, append(oneEvent[:1:1], poison...))
+	var named *PoisonError
+	require.ErrorAs(t, err, &named)
+	require.Equal(t, 1, named.Ordinal)
 	_, err = s.EncodeRecords(t.Context(), nil, evil, poison)
 	require.Equal(t, ShareFull, ReasonOf(err), "a source waits")
 	_, err = s.Accept(t.Context(), evil, nil, oneEvent)

@@ -257,6 +257,12 @@ func (b *Bed) Status() cluster.Status {
 	}
 }
 
+// Leader is that of Status.
+func (b *Bed) Leader() string { return "n2" }
+
+// IsLeader reports false, like Status.
+func (b *Bed) IsLeader() bool { return false }
+
 // Applied returns the whole log: each command is applied when it is committed.
 func (b *Bed) Applied() uint64 {
 	b.mu.Lock()
