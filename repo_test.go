@@ -152,6 +152,10 @@ var arrows = []arrow{
 var testsMay = map[string][]string{
 	"cluster": {"wal"},    // repair needs real damage in the real log
 	"node":    {"client"}, // the console is tested against the real API
+	// The client has a call for each route.
+	"node/api": {"client"},
+	// The verifiers are judged by the real signer.
+	"test/clients": {"emit"},
 }
 
 // testKits may be imported by tests and test programs in any folder, and by nothing else.

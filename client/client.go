@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 )
 
 // Config configures a Client.
@@ -29,7 +30,8 @@ type Config struct {
 	Stale bool
 	// TLS configures the default transport. If it is set, an address without a scheme means https.
 	TLS *tls.Config
-	// Transport is http.DefaultTransport's clone when nil.
+	// Transport is http.DefaultTransport's clone when nil. Another one must not repeat requests, and must report
+	// WroteHeaders to httptrace, as an http.Transport does. Otherwise an error cannot tell what was sent.
 	Transport http.RoundTripper
 }
 
@@ -50,6 +52,9 @@ const maxAnswer = 64 << 20
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("client: no address given")
+	}
+	if cfg.Transport == nil && strings.ContainsFunc(cfg.Token, unicode.IsControl) { // no repeat could send it
+		return nil, errors.New("client: the token has a line break or another control character")
 	}
 	c := &Client{timeout: cfg.Timeout, token: cfg.Token, stale: cfg.Stale}
 	if c.timeout <= 0 {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -314,11 +315,23 @@ func TestTailGoesOnBehindTheLastEventOfABrokenPage(t *testing.T) {
 	equal(t, apitype.Position{Index: 90}, end.Next)
 	equal(t, []apitype.Position{{Index: 5}, {Index: 5, Ordinal: 1}, {Index: 7}, {Index: 7, Ordinal: 2}}, got)
 
-	got = nil
-	err = c.Follow(ctx, "c", TailOptions{}, add)
-	_, gone := Gone(err)
-	holds(t, gone, err)
-	equal(t, 4, len(got), "following shows each once over a broken page")
+	for _, follow := range []bool{false, true} {
+		events, err := collect(c.Events(ctx, "c", TailOptions{Follow: follow}))
+		_, gone := Gone(err)
+		holds(t, gone, err)
+		equal(t, 4, len(events), "each event comes once over a broken page")
+		equal(t, line(5, 0), string(events[0].Raw)+"\n")
+	}
+}
+
+func collect(events iter.Seq2[TailEvent, error]) (all []TailEvent, err error) {
+	for e, err := range events {
+		if err != nil {
+			return all, err
+		}
+		all = append(all, e)
+	}
+	return all, nil
 }
 
 func TestFollowEndsWithItsContextAndItsReader(t *testing.T) {
@@ -332,8 +345,13 @@ func TestFollowEndsWithItsContextAndItsReader(t *testing.T) {
 	c := connect(t, n.URL)
 	short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 	defer cancel()
-	holds(t, errors.Is(c.Follow(short, "c", TailOptions{}, func(TailEvent) error { return nil }), context.DeadlineExceeded))
-	holds(t, errors.Is(c.Follow(ctx, "c", TailOptions{}, func(TailEvent) error { return io.ErrClosedPipe }), io.ErrClosedPipe))
+	_, err := collect(c.Events(short, "c", TailOptions{Follow: true}))
+	holds(t, errors.Is(err, context.DeadlineExceeded), err)
+	for e, err := range c.Events(ctx, "c", TailOptions{Follow: true}) {
+		noError(t, err)
+		equal(t, "e1-0", e.ID)
+		break
+	}
 }
 
 // A stream may last as long as it likes while something comes; one that stands still is given up.

@@ -1,11 +1,11 @@
-// Package client calls Penstock's HTTP API. It is a module of its own that needs only the standard library. Package
-// apitype has the requests and answers. testdata/producer is a complete producer.
+// Package client sends events to Penstock, reads them, operates a cluster, and verifies webhooks. It is a module of its
+// own that needs only the standard library. Package apitype has the requests and answers.
 //
-// A Client fails over between nodes and limits every wait. Its errors distinguish three outcomes (P7): permanently
-// refused, certainly not committed, and unknown. Retryable and Unknown tell them apart.
+// To send events, use a [Producer]. It gathers them into requests, and repeats those until it knows the outcome.
+// To read them, range over [Client.Events]. To receive webhooks, use a [Verifier].
 //
-// The client never resends events that a node may have received. The caller must do that, with the same ids.
-// It does repeat idempotent changes, such as a channel's spec, at the next node.
-//
-// Its only state is the address that answered last.
+// The methods of a [Client] make one call of the HTTP API each. They fail over between nodes and limit every wait. Their
+// errors distinguish three outcomes (P7): permanently refused, certainly not committed, and unknown. [Retryable] and
+// [Unknown] tell them apart, and a [Problem] has the node's answer. A Client repeats only idempotent changes, such as a
+// channel's spec, at the next node. [Retry] repeats other calls.
 package client

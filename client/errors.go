@@ -53,6 +53,22 @@ func (e *UnknownError) Error() string { return "outcome unknown: " + e.Err.Error
 // Unwrap returns the cause.
 func (e *UnknownError) Unwrap() error { return e.Err }
 
+// NotCommittedError means that no request of a Producer has stored the event, and that none will.
+type NotCommittedError struct{ Err error }
+
+// Error returns the cause, marked as not committed.
+func (e *NotCommittedError) Error() string { return "not committed: " + e.Err.Error() }
+
+// Unwrap returns the cause: a *Problem, the error of a context, ErrConflict, ErrClosed, or a mistake in the event.
+func (e *NotCommittedError) Unwrap() error { return e.Err }
+
+var (
+	// ErrConflict means that the channel has an event with this source and id, but with other content.
+	ErrConflict = errors.New("the channel has another event with this id")
+	// ErrClosed means that the Producer was closed before the event had its outcome.
+	ErrClosed = errors.New("the producer is closed")
+)
+
 // Unknown reports whether a write that failed with err may have been committed.
 func Unknown(err error) bool {
 	var u *UnknownError

@@ -25,6 +25,8 @@ type SendOptions struct {
 
 // Send makes one ingest request, which commits all of body or none. After a Retryable error, the caller may
 // repeat the call if every event has a producer's id or IdempotencyKey is set.
+//
+// Use a Producer instead, unless several events must commit together, or together with a source offset.
 func (c *Client) Send(ctx context.Context, channel string, body []byte, contentType string, o SendOptions) (apitype.SendResult, error) {
 	h := http.Header{}
 	for k, v := range o.Header {

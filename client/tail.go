@@ -16,18 +16,20 @@ import (
 	"penstock/client/apitype"
 )
 
-// TailOptions select one page of committed events.
+// TailOptions select committed events.
 type TailOptions struct {
 	From  apitype.Position // first position; zero means the oldest readable event
 	Since time.Time        // if set, events accepted earlier are skipped
-	Limit int              // 0 means the server's default
+	Limit int              // of one page; 0 means the server's default
 	Wait  time.Duration    // how long a page may wait for its first event; 0 is not at all
+	// Follow makes Events wait for new events. Tail ignores it.
+	Follow bool
 	// OnMissing, if set, is called with the log indexes of kept events that no reachable node has. Only a read without
 	// From skips such events.
 	OnMissing func(first, last uint64)
 }
 
-// TailEvent is one line of a page. Raw is the structured CloudEvent and is valid until the callback returns.
+// TailEvent is one line of a page. Raw is the structured CloudEvent. In Tail, it is valid until the callback returns.
 type TailEvent struct {
 	Position apitype.Position
 	ID       string
@@ -146,41 +148,4 @@ func parseTailLine(line []byte) (TailEvent, error) {
 		return TailEvent{}, fmt.Errorf("read event of page: %w", err)
 	}
 	return TailEvent{Position: apitype.Position{Index: head.Index, Ordinal: head.Ordinal}, ID: head.ID, Source: head.Source, Raw: line}, nil
-}
-
-// defaultWait is how long Follow asks a node to wait for new events.
-const defaultWait = 20 * time.Second
-
-// Follow calls fn for every event from o.From on, and waits for new ones. It returns when ctx ends, fn fails
-// or a permanent error occurs. It survives the loss of a node.
-func (c *Client) Follow(ctx context.Context, channel string, o TailOptions, fn func(TailEvent) error) error {
-	if o.Wait <= 0 {
-		o.Wait = defaultWait
-	}
-	var stop error
-	for pause := 100 * time.Millisecond; ; {
-		end, err := c.Tail(ctx, channel, o, func(e TailEvent) error { stop = fn(e); return stop })
-		o.From = end.Next
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if stop != nil {
-			return stop
-		}
-		if err == nil || end.Events > 0 {
-			pause = 100 * time.Millisecond
-		}
-		if err == nil {
-			continue
-		}
-		if p, ok := AsProblem(err); ok && !Retryable(err) && p.Status < 500 {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pause):
-		}
-		pause = min(2*pause, 2*time.Second)
-	}
 }

@@ -277,16 +277,5 @@ var patience = 20 * time.Second
 
 // patiently retries an idempotent change after temporary failures, for at most patience.
 func patiently(ctx context.Context, change func() error) error {
-	deadline := time.Now().Add(patience)
-	for {
-		err := change()
-		if err == nil || !client.Retryable(err) || time.Now().After(deadline) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(300 * time.Millisecond):
-		}
-	}
+	return client.Retry{For: patience}.Do(ctx, change)
 }

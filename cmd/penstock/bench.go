@@ -106,12 +106,12 @@ func (a *app) ingest(ctx context.Context, f ingestFlags) error {
 	if err := benchChannel(ctx, c, f.cfg.Channel); err != nil {
 		return err
 	}
-	before, berr := a.serverCPU(ctx, members, f.cfg.Token)
+	before, berr := a.serverCPU(ctx, members)
 	r, err := load.Run(ctx, f.cfg)
 	if err != nil {
 		return err
 	}
-	if after, err := a.serverCPU(context.WithoutCancel(ctx), members, f.cfg.Token); err == nil && berr == nil {
+	if after, err := a.serverCPU(context.WithoutCancel(ctx), members); err == nil && berr == nil {
 		used := after - before
 		r.ServerCPU = &used
 	}

@@ -130,11 +130,7 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 	if r.Events, err = a.fill(ctx, f, r, name); err != nil {
 		return err
 	}
-	token, err := a.token()
-	if err != nil {
-		return err
-	}
-	before, berr := a.serverCPU(ctx, members, token)
+	before, berr := a.serverCPU(ctx, members)
 	own, start := load.CPUSeconds(), time.Now()
 	if err := c.PauseEmitter(ctx, name, emitterName, false, "bench"); err != nil {
 		return err
@@ -144,7 +140,7 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 	}
 	r.Events = int64(r.Delivered)
 	r.Seconds, r.ClientCPU = time.Since(start).Seconds(), load.CPUSeconds()-own
-	if after, err := a.serverCPU(ctx, members, token); err == nil && berr == nil {
+	if after, err := a.serverCPU(ctx, members); err == nil && berr == nil {
 		r.ServerCPU = after - before
 		r.Per100k = r.ServerCPU / float64(r.Delivered) * 1e5
 	}

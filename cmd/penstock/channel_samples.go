@@ -88,21 +88,23 @@ func (s *samples) recent(ctx context.Context, a *app, ch *spec.Channel) (all []s
 	if ch.Inbound != nil || len(ch.Sources) > 0 { // the log does not say which way an event came
 		policy = intake.KeepInvalid
 	}
-	err = readToEnd(ctx, c, ch.Name, client.TailOptions{Since: time.Now().Add(-s.since)}, func(line client.TailEvent) error {
-		e, err := event.ParseStructured(bytes.Clone(line.Raw))
+	for line, err := range c.Events(ctx, ch.Name, client.TailOptions{Since: time.Now().Add(-s.since)}) {
 		if err != nil {
-			return fmt.Errorf("event at %s: %w", line.Position, err)
+			return nil, err
+		}
+		e, err := event.ParseStructured(line.Raw)
+		if err != nil {
+			return nil, fmt.Errorf("event at %s: %w", line.Position, err)
 		}
 		e.Extensions = slices.DeleteFunc(e.Extensions, func(x event.Extension) bool {
 			return x.Name == event.ExtensionIndex || x.Name == event.ExtensionOrdinal
 		})
 		all = append(all[max(len(all)+1-s.limit, 0):], sample{name: line.Position.String(), event: e, policy: policy})
-		return nil
-	})
-	if err == nil && len(all) == 0 {
+	}
+	if len(all) == 0 {
 		a.talk("channel %s has no readable event of the last %s; try --since or --events", ch.Name, s.since)
 	}
-	return all, err
+	return all, nil
 }
 
 // jsonSamples treats each JSON value as one request.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"strings"
 	"syscall"
 	"time"
@@ -20,7 +21,7 @@ import (
 
 func (a *app) tailCommand() *cobra.Command {
 	var from string
-	var follow bool
+	var o client.TailOptions
 	var since time.Duration
 	var limit int
 	c := &cobra.Command{
@@ -36,7 +37,6 @@ With --output json, each line is a structured CloudEvent with the extensions pen
 			if since < 0 {
 				return usageError{fmt.Errorf("--since %s: want a positive duration", since)}
 			}
-			var o client.TailOptions
 			if since > 0 {
 				o.Since = time.Now().Add(-since)
 			}
@@ -47,20 +47,17 @@ With --output json, each line is a structured CloudEvent with the extensions pen
 				}
 				o.From = p
 			}
-			return a.tail(cmd.Context(), list[0], o, follow, limit)
+			return a.tail(cmd.Context(), list[0], o, limit)
 		},
 	}
 	c.Flags().StringVar(&from, "from", "", "first position, INDEX or INDEX.ORD")
 	c.Flags().DurationVar(&since, "since", 0, "skip events that were accepted longer ago, such as 5m")
-	c.Flags().BoolVarP(&follow, "follow", "f", false, "keep waiting for new events")
+	c.Flags().BoolVarP(&o.Follow, "follow", "f", false, "keep waiting for new events")
 	c.Flags().IntVarP(&limit, "limit", "n", 0, "stop after this many events; 0 means no limit")
 	return c
 }
 
-// errEnough ends a tail at its limit.
-var errEnough = errors.New("enough")
-
-func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, follow bool, limit int) error {
+func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, limit int) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
@@ -72,24 +69,7 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, fo
 	o.OnMissing = func(first, last uint64) {
 		fmt.Fprintf(a.stderr, "warning: events at the indexes %d to %d are missing, because no reachable node has that part of the log\n", first, last)
 	}
-	shown := 0
-	show := func(e client.TailEvent) error {
-		if err := a.printEvent(out, e); err != nil {
-			return err
-		}
-		if shown++; shown == limit {
-			return errEnough
-		}
-		if follow {
-			return out.Flush() // show each event as it arrives
-		}
-		return nil
-	}
-	if follow {
-		err = c.Follow(ctx, channel, o, show)
-	} else {
-		err = readToEnd(ctx, c, channel, o, show)
-	}
+	err = a.printEvents(out, c.Events(ctx, channel, o), o.Follow, limit)
 	err = errors.Join(ignoreEnd(err), ignoreEnd(out.Flush()))
 	if first, gone := client.Gone(err); gone {
 		return fmt.Errorf("%w (continue with --from %d)", err, first)
@@ -97,26 +77,26 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, fo
 	return err
 }
 
-// readToEnd reads pages up to the node's applied index.
-func readToEnd(ctx context.Context, c *client.Client, channel string, o client.TailOptions, show func(client.TailEvent) error) error {
-	broken := 0
-	for {
-		end, err := c.Tail(ctx, channel, o, show)
-		if err != nil && end.Events > 0 && broken < 5 && !errors.Is(err, errEnough) && ctx.Err() == nil {
-			broken++ // resume an interrupted page after its last event
-			o.From = end.Next
-			continue
+// printEvents stops after limit events, unless that is 0. If live is set, it shows each event as it arrives.
+func (a *app) printEvents(out *bufio.Writer, events iter.Seq2[client.TailEvent, error], live bool, limit int) error {
+	shown := 0
+	for e, err := range events {
+		if err == nil {
+			err = a.printEvent(out, e)
 		}
-		if err != nil || end.Events == 0 && end.Next.Index > end.Applied || end.Next == o.From {
+		if err == nil && live {
+			err = out.Flush()
+		}
+		if shown++; err != nil || shown == limit {
 			return err
 		}
-		o.From = end.Next
 	}
+	return nil
 }
 
-// ignoreEnd treats an interrupt, a reached limit and a closed pipe as success.
+// ignoreEnd treats an interrupt and a closed pipe as success.
 func ignoreEnd(err error) error {
-	if errors.Is(err, errEnough) || errors.Is(err, context.Canceled) || errors.Is(err, syscall.EPIPE) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
 	return err

@@ -21,6 +21,7 @@ const (
 	// The first events come at once, so that the first look finds a failure.
 	firstOrders = 30
 	orderEvery  = 400 * time.Millisecond
+	orderWithin = 10 * time.Second
 )
 
 // Demo is a shop whose receiver has its port.
@@ -71,9 +72,12 @@ func (d *Demo) Run(ctx context.Context, c *client.Client, complain func(error)) 
 	defer serving.Wait()
 	defer server.Close()
 	serving.Go(func() { _ = server.Serve(d.listener) }) // if it fails, the emitters say so
+	orders, shipments := c.Producer("orders", "/shop", client.ProducerOptions{}), c.Producer("shipments", "/shop", client.ProducerOptions{})
+	defer orders.Close(ctx) // no event is left, because each send waits
+	defer shipments.Close(ctx)
 	run, failing := time.Now().Unix(), false
 	for n := 1; n <= firstOrders || loop.Sleep(ctx, orderEvery); n++ {
-		err := sendOrder(ctx, c, run, n)
+		err := sendOrder(ctx, orders, shipments, run, n)
 		if err != nil && !failing && ctx.Err() == nil {
 			complain(err)
 		}
@@ -82,21 +86,25 @@ func (d *Demo) Run(ctx context.Context, c *client.Client, complain func(error)) 
 }
 
 // sendOrder sends the events of order n. The run keeps their ids apart from those of an earlier start.
-func sendOrder(ctx context.Context, c *client.Client, run int64, n int) (failed error) {
-	send := func(channel, eventType string) {
-		body := fmt.Appendf(nil, `{"specversion":"1.0","id":"%s-%d-%d","source":"/shop","type":%[1]q,"time":%[4]q,`+
-			`"data":{"order":%[3]d,"customer":"c-%[5]d","amount":%[6]d,"currency":"EUR"}}`,
-			eventType, run, 1000+n, time.Now().UTC().Format(time.RFC3339), 100+n%37, 5+rand.IntN(200))
-		if _, err := c.Send(ctx, channel, body, "application/cloudevents+json", client.SendOptions{}); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("send to %s: %w", channel, err))
+func sendOrder(ctx context.Context, orders, shipments *client.Producer, run int64, n int) (failed error) {
+	ctx, cancel := context.WithTimeout(ctx, orderWithin)
+	defer cancel()
+	send := func(to *client.Producer, eventType string) {
+		data := fmt.Sprintf(`{"order":%d,"customer":"c-%d","amount":%d,"currency":"EUR"}`, 1000+n, 100+n%37, 5+rand.IntN(200))
+		_, err := to.Send(ctx, client.Event{
+			ID: fmt.Sprintf("%s-%d-%d", eventType, run, 1000+n), Type: eventType, Time: time.Now().UTC().Truncate(time.Second),
+			Data: json.RawMessage(data),
+		})
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("send %s: %w", eventType, err))
 		}
 	}
-	send("orders", "order.created")
+	send(orders, "order.created")
 	if n%2 == 0 {
-		send("shipments", "shipment.sent")
+		send(shipments, "shipment.sent")
 	}
 	if n%6 == 0 {
-		send("orders", refund)
+		send(orders, refund)
 	}
 	return failed
 }

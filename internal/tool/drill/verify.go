@@ -81,16 +81,13 @@ func (p producer) settled(row apitype.LedgerRow) bool {
 
 func (d *drill) readBack(ctx context.Context, id string) error {
 	var read sequence
-	var page client.TailOptions
-	for {
-		end, err := d.nodes[id].Tail(ctx, Name, page, read.add)
+	for e, err := range d.nodes[id].Events(ctx, Name, client.TailOptions{}) {
+		if err == nil {
+			err = read.add(e)
+		}
 		if err != nil {
 			return err
 		}
-		if end.Events == 0 && end.Next == page.From {
-			break
-		}
-		page.From = end.Next
 	}
 	if read.count != d.producer.acknowledged {
 		return fmt.Errorf("the log has %d events, but %d were acknowledged", read.count, d.producer.acknowledged)

@@ -303,19 +303,13 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 		end := b.end
 		o.Source, o.Partition, o.Offset = f.cfg.Source, f.cfg.Partition, &end
 	}
-	unknown := false
 	var res apitype.SendResult
 	err := f.repeat(ctx, func() (err error) {
 		res, err = f.sender.Send(ctx, f.cfg.Channel, body, contentType, o)
-		unknown = unknown || client.Unknown(err)
 		return err
 	})
-	if err != nil && unknown {
+	if client.Unknown(err) {
 		f.summary.Unknown += uint64(len(records))
-		var u *client.UnknownError
-		if !errors.As(err, &u) {
-			err = &client.UnknownError{Err: err}
-		}
 	}
 	return res, err
 }
@@ -328,41 +322,14 @@ func (f *Feed) offset(ctx context.Context, partition string) (o apitype.SourceOf
 	return o, ok, err
 }
 
-const (
-	firstPause = 100 * time.Millisecond
-	maxPause   = 3 * time.Second
-	maxAsked   = 30 * time.Second // a node's Retry-After is honoured up to here
-)
-
 // repeat calls until it works, fails for good, or RetryFor is over.
 func (f *Feed) repeat(ctx context.Context, call func() error) error {
-	deadline := time.Now().Add(f.cfg.RetryFor)
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		err := call()
-		if err == nil || ctx.Err() != nil || !client.Retryable(err) {
-			return err
-		}
-		wait := max(pause/2+jitter(pause/2), min(client.RetryAfter(err), maxAsked))
-		if time.Now().Add(wait).After(deadline) {
-			return fmt.Errorf("gave up after %s: %w", f.cfg.RetryFor, err)
-		}
-		if f.cfg.Waiting != nil {
-			f.cfg.Waiting(err)
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(wait):
-		}
-		f.summary.Retries++
-	}
-}
-
-// jitter is a random part of d, so that many senders do not come back at once.
-func jitter(d time.Duration) time.Duration {
-	var b [2]byte
-	_, _ = rand.Read(b[:])
-	return time.Duration(float64(d) * float64(uint16(b[0])<<8|uint16(b[1])) / 65536)
+	var retries uint64
+	return client.Retry{For: f.cfg.RetryFor, Waiting: f.cfg.Waiting}.Do(ctx, func() error {
+		f.summary.Retries += retries
+		retries = 1
+		return call()
+	})
 }
 
 // batch is the request that is being filled.

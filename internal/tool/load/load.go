@@ -1,8 +1,9 @@
 // Package load is the load generator behind `penstock bench ingest`. bench/ shares its result types.
 //
 // To keep its own cost low, it builds requests before the clock starts, patches only their ids, and uses raw
-// HTTP/1.1 connections. Event ids are unique across runs. A run ends at its event count or its duration,
-// whichever comes first. It never retries, and counts rejections and unknown outcomes separately (P7).
+// HTTP/1.1 connections. Package client would take over half as much CPU again. Event ids are unique across runs.
+// A run ends at its event count or its duration, whichever comes first. It never retries, and counts rejections and
+// unknown outcomes separately (P7).
 package load
 
 import (

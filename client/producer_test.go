@@ -1,0 +1,116 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"penstock/client/apitype"
+)
+
+// The suite in test/clients has the rules that all languages share.
+
+// producerOf returns a producer for a node in memory. answer may commit the request by calling commit.
+func producerOf(t *testing.T, o ProducerOptions, answer func(ids []string, commit func())) *Producer {
+	c, err := New(Config{Addresses: []string{"n1:7070"}, Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
+		var result apitype.SendResult
+		body, _ := io.ReadAll(r.Body)
+		if json.Unmarshal(body, &result.Events) != nil {
+			return // Close has cut the request
+		}
+		var ids []string
+		for _, e := range result.Events {
+			ids = append(ids, e.ID)
+		}
+		answer(ids, func() { _ = json.NewEncoder(w).Encode(result) })
+	})})
+	noError(t, err)
+	t.Cleanup(c.Close)
+	return c.Producer("c", "/s", o)
+}
+
+func TestManyGoroutinesGetTrueOutcomesWhileTheProducerCloses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stored, errs sync.Map
+		p := producerOf(t, ProducerOptions{MaxEvents: 8}, func(ids []string, commit func()) {
+			for _, id := range ids {
+				stored.Store(id, true)
+			}
+			if time.Sleep(rand.N(20 * time.Millisecond)); rand.N(10) > 0 {
+				commit()
+			}
+		})
+		var senders sync.WaitGroup
+		for range 32 {
+			senders.Go(func() {
+				for err := error(nil); !errors.Is(err, ErrClosed); {
+					short, cancel := context.WithTimeout(ctx, rand.N(100*time.Millisecond))
+					var r Receipt
+					r, err = p.Send(short, Event{Type: "t"})
+					cancel()
+					errs.Store(r.ID, err)
+				}
+			})
+		}
+		time.Sleep(2 * time.Second)
+		short, cancel := context.WithTimeout(ctx, 5*time.Millisecond)
+		defer cancel()
+		_ = p.Close(short) // whether events are left is chance
+		senders.Wait()
+		time.Sleep(time.Second)
+		outcomes := map[bool]int{}
+		for id, value := range errs.Range {
+			err, _ := value.(error)
+			if _, is := stored.Load(id); !Unknown(err) {
+				equal(t, is, err == nil, err)
+				outcomes[is]++
+			}
+		}
+		holds(t, outcomes[true] > 0 && outcomes[false] > 0, outcomes)
+	})
+}
+
+func TestSmallEventsDoNotOvertakeALargeOneThatWaitsForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		order := make(chan string, 3)
+		p := producerOf(t, ProducerOptions{MaxBytes: 1000}, func(ids []string, commit func()) {
+			for _, id := range ids {
+				order <- id
+			}
+			time.Sleep(time.Second)
+			commit()
+		})
+		var senders sync.WaitGroup
+		for i, size := range []int{400, 800, 1} {
+			senders.Go(func() { _, _ = p.Send(ctx, Event{ID: fmt.Sprint(i), Type: "t", Data: strings.Repeat("x", size)}) })
+			synctest.Wait()
+		}
+		senders.Wait()
+		noError(t, p.Close(ctx))
+		equal(t, "012", <-order+<-order+<-order)
+	})
+}
+
+func TestRawDataIsSentAsItIsAndCannotBreakTheRequest(t *testing.T) {
+	text, err := Event{ID: "a", Type: "t", Data: json.RawMessage(`{"a": 1.0, "b": "<"}`)}.encode("/s")
+	noError(t, err)
+	holds(t, strings.HasSuffix(string(text), `,"data":{"a": 1.0, "b": "<"}}`), string(text))
+	_, err = Event{ID: "a", Type: "t", Data: json.RawMessage(`1},{"id":"b"`)}.encode("/s")
+	errorContains(t, err, "data: not valid JSON")
+	_, err = Event{ID: "a\xff", Type: "t"}.encode("/s")
+	errorContains(t, err, `"id": not valid UTF-8`)
+}
+
+func TestATokenWithALineBreakIsRefusedAtOnce(t *testing.T) {
+	_, err := New(Config{Addresses: []string{"n1:7070"}, Token: "secret\n"})
+	errorContains(t, err, "line break")
+}

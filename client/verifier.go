@@ -1,0 +1,134 @@
+package client
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// VerifierConfig configures a Verifier.
+type VerifierConfig struct {
+	// Secrets are whsec_ followed by base64. At least one. A request passes if any of them has signed it.
+	Secrets []string
+	// Tolerance is how far a request's timestamp may be from this clock. The default is 5 minutes.
+	Tolerance time.Duration
+	// MaxBytes bounds the body. The default of 16 MiB holds an emitter's default batch.
+	MaxBytes int64
+}
+
+// Verifier checks the signatures of Penstock's webhooks, and reads their events. It is safe for concurrent use.
+// An event can arrive more than once: see docs/guides/receiving.md.
+type Verifier struct {
+	keys      [][]byte
+	tolerance time.Duration
+	maxBytes  int64
+}
+
+var (
+	// ErrUnverified is wrapped by every error of Verify.
+	ErrUnverified = errors.New("webhook not verified")
+	// ErrUnprocessable is for the function of a Handler to return, if an event can never work.
+	ErrUnprocessable = errors.New("unprocessable event")
+)
+
+// NewVerifier returns an error if a secret is missing or malformed.
+func NewVerifier(cfg VerifierConfig) (*Verifier, error) {
+	if len(cfg.Secrets) == 0 {
+		return nil, errors.New("client: no webhook secret given")
+	}
+	v := &Verifier{tolerance: cfg.Tolerance, maxBytes: cfg.MaxBytes}
+	if v.tolerance <= 0 {
+		v.tolerance = 5 * time.Minute
+	}
+	if v.maxBytes <= 0 {
+		v.maxBytes = 16 << 20
+	}
+	for i, secret := range cfg.Secrets {
+		key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(strings.TrimSpace(secret), "whsec_"))
+		if err != nil || len(key) == 0 {
+			return nil, fmt.Errorf("client: webhook secret %d: want whsec_ followed by base64", i+1)
+		}
+		v.keys = append(v.keys, key)
+	}
+	return v, nil
+}
+
+// Verify checks a request and returns its events. body must be the bytes as received.
+func (v *Verifier) Verify(header http.Header, body []byte) (events []Delivery, err error) {
+	if err = v.check(header, body); err == nil {
+		events, err = deliveries(header, body)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrUnverified, err)
+	}
+	return events, nil
+}
+
+func (v *Verifier) check(header http.Header, body []byte) error {
+	if int64(len(body)) > v.maxBytes {
+		return fmt.Errorf("the body has more than %d bytes", v.maxBytes)
+	}
+	id, timestamp := header.Get("Webhook-Id"), header.Get("Webhook-Timestamp")
+	if id == "" || strings.Contains(id, ".") { // a dot would shift the parts of the signed text
+		return errors.New("webhook-id is missing or has a dot")
+	}
+	sent, err := strconv.ParseUint(timestamp, 10, 40)
+	if err != nil || time.Since(time.Unix(int64(sent), 0)).Abs() > v.tolerance {
+		return fmt.Errorf("webhook-timestamp is not within %s of this clock", v.tolerance)
+	}
+	for _, key := range v.keys {
+		mac := hmac.New(sha256.New, key)
+		mac.Write([]byte(id + "." + timestamp + "."))
+		mac.Write(body)
+		want := []byte("v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+		for got := range strings.FieldsSeq(header.Get("Webhook-Signature")) {
+			if hmac.Equal([]byte(got), want) {
+				return nil
+			}
+		}
+	}
+	return errors.New("no signature matches")
+}
+
+// Handler calls process for each event of a verified request, in order, and then answers 204. A request that is not
+// verified gets 401, and one that is too large 413.
+//
+// The first error of process ends the request. If it wraps ErrUnprocessable, the answer is 422, which makes a dead letter
+// of the whole request. Any other error gives 500, and Penstock tries again. The answer does not quote the error, so
+// process should log it.
+func (v *Verifier) Handler(process func(context.Context, Delivery) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, v.maxBytes))
+		if errors.As(err, new(*http.MaxBytesError)) {
+			http.Error(w, fmt.Sprintf("the body has more than %d bytes", v.maxBytes), http.StatusRequestEntityTooLarge)
+			return
+		}
+		if err != nil { // not 400, which would make a dead letter
+			http.Error(w, "the body did not arrive", http.StatusRequestTimeout)
+			return
+		}
+		events, err := v.Verify(r.Header, body)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusUnauthorized)
+			return
+		}
+		for _, e := range events {
+			if err := process(r.Context(), e); errors.Is(err, ErrUnprocessable) {
+				http.Error(w, ErrUnprocessable.Error(), http.StatusUnprocessableEntity)
+				return
+			} else if err != nil {
+				http.Error(w, "the event was not processed", http.StatusInternalServerError)
+				return
+			}
+		}
+		w.WriteHeader(http.StatusNoContent)
+	})
+}
