@@ -1,0 +1,152 @@
+"""One request to one address, and the meaning of its answer."""
+
+import contextlib
+import http.client
+import json
+import selectors
+import socket
+import ssl
+import time
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from typing import Any
+from urllib.parse import quote
+
+from ._event import Problem
+from ._route import Address
+
+_CONNECT_TIMEOUT = 3.0
+_MAX_ANSWER = 16 << 20
+_PROBLEM_PREFIX = "urn:penstock:problem:"
+
+
+@dataclass(slots=True)
+class Success:
+    results: list[dict[str, Any]]  # one for each event
+    node: str
+    leader: str
+
+
+@dataclass(slots=True)
+class Failure:
+    reason: str
+    unknown: bool  # the request may be committed
+    problem: Problem | None = None
+    ordinal: int | None = None  # of the event at fault
+    retry_after: float = 0
+
+
+class Connection:
+    """Belongs to one thread, except for interrupt. It never repeats a request, and follows no redirect."""
+
+    def __init__(self, channel: str, token: str | None, tls: ssl.SSLContext | None, timeout: float) -> None:
+        self._path = f"/v1/channels/{quote(channel, safe='')}/events?detail=1"
+        self._headers = {"Content-Type": "application/cloudevents-batch+json"}
+        if token:
+            if not (token.isascii() and token.isprintable()):
+                raise ValueError("the token has a line break or another character that is not printable ASCII")
+            self._headers["Authorization"] = f"Bearer {token}"
+        self._tls = tls
+        self._timeout = timeout
+        self._open: tuple[Address, http.client.HTTPConnection] | None = None
+        self._busy: tuple[socket.socket, float] | None = None  # with the deadline of its request
+        self._ended = False
+
+    def post(self, address: Address, body: bytes, events: int) -> Success | Failure:
+        deadline = time.monotonic() + self._timeout
+        sent = False
+        try:
+            connection = self._connect(address)
+            self._busy = (connection.sock, deadline)
+            if self._ended:
+                raise ConnectionAbortedError("the producer is closed")
+            sent = True
+            with contextlib.suppress(ConnectionError, ssl.SSLError):  # a 413 can come before the end of the upload
+                connection.request("POST", self._path, body, self._headers)
+            with connection.getresponse() as response:
+                text = response.read(_MAX_ANSWER)
+                if not response.isclosed():
+                    self.close()
+                return _success(response, text, events) if 200 <= response.status < 300 else _refusal(response, text)
+        except Exception as error:  # whatever it is, the events must get an outcome
+            self.close()
+            return Failure("timed out" if time.monotonic() > deadline else f"{type(error).__name__}: {error}", sent)
+        finally:
+            self._busy = None
+
+    def interrupt(self, *, for_good: bool = False) -> None:
+        """Ends a request that is late. A socket's own timeout would start anew with each byte."""
+        if for_good:
+            self._ended = True
+        busy = self._busy
+        if busy and (for_good or time.monotonic() > busy[1]):
+            with contextlib.suppress(OSError):
+                socket.socket.shutdown(busy[0], socket.SHUT_RDWR)  # the method of an SSLSocket would switch TLS off
+
+    def close(self) -> None:
+        if self._open:
+            self._open[1].close()
+            self._open = None
+
+    def _connect(self, address: Address) -> http.client.HTTPConnection:
+        if self._open and self._open[0] is address and _is_alive(self._open[1].sock):
+            return self._open[1]
+        self.close()
+        connection: http.client.HTTPConnection
+        timeout = min(_CONNECT_TIMEOUT, self._timeout)
+        if address.secure:
+            self._tls = self._tls or ssl.create_default_context()
+            connection = http.client.HTTPSConnection(address.host, address.port, timeout=timeout, context=self._tls)
+        else:
+            connection = http.client.HTTPConnection(address.host, address.port, timeout=timeout)
+        self._open = (address, connection)
+        connection.connect()
+        connection.sock.settimeout(self._timeout)
+        return connection
+
+
+def _is_alive(idle: socket.socket | None) -> bool:
+    """A request on a connection that the node has closed would have an unknown outcome for no reason."""
+    if idle is None:
+        return False
+    with selectors.DefaultSelector() as selector:
+        selector.register(idle, selectors.EVENT_READ)
+        return not selector.select(0)
+
+
+def _success(response: http.client.HTTPResponse, text: bytes, events: int) -> Success:
+    """A 200 counts only if it has a result for each event, which the page of a proxy has not."""
+    results = json.loads(text)["events"]
+    if len(results) != events or not all(isinstance(result["position"], str) for result in results):
+        raise ValueError(f"the answer lacks the results of {events} events")
+    return Success(results, response.getheader("Penstock-Node", ""), response.getheader("Penstock-Leader", ""))
+
+
+def _refusal(response: http.client.HTTPResponse, text: bytes) -> Failure:
+    fields = _node_problem(text)
+    if fields:
+        problem = Problem(response.status, fields["type"].removeprefix(_PROBLEM_PREFIX), fields.get("detail", ""))
+        unknown = fields.get("committed") == "unknown" or problem.kind == "unknown-outcome"
+    else:
+        problem = Problem(response.status, "", text[:200].decode(errors="replace").strip().partition("\n")[0])
+        unknown = response.status >= 500  # a proxy does not know what the node did
+    reason = f"{problem.status} {problem.kind or response.reason}: {problem.detail}"
+    return Failure(reason, unknown, problem, fields.get("ordinal"), _seconds(response.getheader("Retry-After", "")))
+
+
+def _node_problem(text: bytes) -> dict[str, Any]:
+    """Returns the fields of a node's answer, and none for that of a proxy."""
+    try:
+        fields: dict[str, Any] = json.loads(text)
+        return fields if fields["type"].startswith(_PROBLEM_PREFIX) else {}
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return {}
+
+
+def _seconds(retry_after: str) -> float:
+    try:
+        if retry_after.isdecimal():
+            return int(retry_after)
+        return max(0, parsedate_to_datetime(retry_after).timestamp() - time.time())
+    except ValueError:
+        return 0

@@ -1,0 +1,104 @@
+"""An event, and its outcomes."""
+
+import base64
+import json
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from datetime import datetime
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """A CloudEvent for a Producer. docs/reference/events.md has the limits."""
+
+    type: str
+    data: Any = None
+    """Encoded as JSON, except that bytes are sent as binary data. None means no data."""
+    _: KW_ONLY
+    id: str | None = None
+    """Identifies the event, together with the producer's source. The default is a random one."""
+    key: str | None = None
+    """The order key, the attribute partitionkey."""
+    content_type: str | None = None
+    """The default is application/json, or application/octet-stream for bytes."""
+    subject: str | None = None
+    schema: str | None = None
+    """The attribute dataschema."""
+    time: datetime | None = None
+    """Needs a time zone. The producer sets none, because a repeat with another time would be a conflict."""
+    extensions: Mapping[str, str] = field(default_factory=dict)
+    """Further attributes, such as traceparent and tracestate."""
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """Describes a committed event."""
+
+    id: str
+    position: str
+    duplicate: bool
+    """The channel had the event already, perhaps from an earlier attempt of this producer."""
+    poisoned: bool
+    """The event is invalid for the channel, which keeps it as poison and does not deliver it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """The answer to a refused request."""
+
+    status: int
+    kind: str
+    """A stable name such as "bad-event". It is empty if the answer is not from a node."""
+    detail: str
+
+
+class SendError(Exception):
+    """An event has not got a receipt. problem is set if an answer is the cause."""
+
+    def __init__(self, message: str, id: str, problem: Problem | None = None) -> None:
+        super().__init__(message, id, problem)
+        self.id = id
+        self.problem = problem
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class NotCommitted(SendError):
+    """No request of the producer has stored the event, and none will."""
+
+
+class UnknownOutcome(SendError):
+    """The event may or may not be committed. Send it again with the same id."""
+
+
+_to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+
+
+def encode(event: Event, id: str, source: str) -> bytes:
+    """Returns one whole JSON object, so that no event can break the request that it shares with others."""
+    fields: dict[str, Any] = {
+        "specversion": "1.0",
+        "id": id,
+        "source": source,
+        "type": event.type,
+        "partitionkey": event.key,
+        "subject": event.subject,
+        "dataschema": event.schema,
+        "time": event.time and event.time.isoformat(),
+        "datacontenttype": event.content_type,
+        "data": None,
+        "data_base64": None,
+    }
+    if isinstance(event.data, bytes | bytearray | memoryview):
+        fields["data_base64"] = base64.b64encode(event.data).decode()
+        fields["datacontenttype"] = event.content_type or "application/octet-stream"
+    elif event.data is not None:
+        fields["data"] = event.data
+        fields["datacontenttype"] = event.content_type or "application/json"
+    for name, value in event.extensions.items():
+        if name in fields:
+            raise ValueError(f"extension {name}: the name belongs to a field of the event")
+        fields[name] = value
+    return _to_json({name: value for name, value in fields.items() if value is not None}).encode()

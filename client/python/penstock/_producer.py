@@ -1,0 +1,169 @@
+"""The producer and its two threads. One makes the requests, and the other watches the deadlines."""
+
+import logging
+import math
+import os
+import ssl
+import threading
+import time
+import uuid
+from collections.abc import Sequence
+from concurrent.futures import Future
+from typing import Self
+
+from ._connection import Connection, Failure, Success
+from ._event import Event, NotCommitted, Receipt, encode
+from ._queue import Pending, Queue
+from ._route import Route
+
+# The limits of one request. They are well below a node's defaults.
+_REQUEST_EVENTS = 1000
+_REQUEST_BYTES = 1 << 20
+_TICK = 0.01
+
+_log = logging.getLogger("penstock")
+
+
+class Producer:
+    """Sends the events of one source to one channel, in the order in which it took them. It is safe for all threads.
+
+    Close it, or use it in a with statement: events that wait when the program ends are lost. The logger "penstock"
+    warns of each request that is repeated. docs/guides/sending.md has the rules. All times are seconds.
+
+    Args:
+        addresses: the nodes or their load balancer, each as host:port or a URL. A string is split at commas.
+        source: the attribute of all its events, such as "/shop".
+        tls: if it is set, an address without a scheme means https.
+        max_events, max_bytes: bound the events that have no outcome yet.
+        request_timeout: limits one request. The default exceeds a node's deadline, so that its answer arrives first.
+        repeat_for: how long an event is repeated after a request with an unknown outcome. Keep it below the
+            channel's dedup.window, or a repeat may be stored again.
+    """
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str],
+        channel: str,
+        source: str,
+        *,
+        token: str | None = None,
+        tls: ssl.SSLContext | None = None,
+        max_events: int = 10_000,
+        max_bytes: int = 16 << 20,
+        request_timeout: float = 15,
+        repeat_for: float = 300,
+    ) -> None:
+        if min(max_events, max_bytes, request_timeout, repeat_for) <= 0:
+            raise ValueError("max_events, max_bytes, request_timeout and repeat_for must be positive")
+        self._source = source
+        self._process = os.getpid()
+        self._route = Route(addresses, secure=tls is not None)
+        self._connection = Connection(channel, token, tls, request_timeout)
+        self._queue = Queue(max_events, max_bytes, repeat_for)
+        # The bounds of the next request. client/sender.go gives the reasons for their changes.
+        self._events, self._body_bytes = _REQUEST_EVENTS, _REQUEST_BYTES
+        threading.Thread(target=self._send_all, name="penstock sender", daemon=True).start()
+        threading.Thread(target=self._watch_deadlines, name="penstock deadlines", daemon=True).start()
+
+    def send(self, event: Event, timeout: float | None = None) -> Receipt:
+        """Returns when the event is committed, or raises NotCommitted or UnknownOutcome."""
+        return self.enqueue(event, timeout).result()
+
+    def enqueue(self, event: Event, timeout: float | None = None) -> Future[Receipt]:
+        """Returns as soon as the producer has room for the event. The future has the outcome of send.
+
+        timeout applies until the outcome. Without one, the producer tries for as long as the cluster is away or
+        overloaded. The future can be cancelled until a request has held the event. Its callbacks run in the
+        producer's threads, so they must not block, send or close.
+        """
+        pending = Pending(event.id or uuid.uuid4().hex, math.inf if timeout is None else time.monotonic() + timeout)
+        try:
+            if os.getpid() != self._process:
+                raise ValueError("a fork has no threads: create the producer in the process that uses it")
+            pending.text = encode(event, pending.id, self._source)
+            self._queue.add(pending)
+        except NotCommitted as error:
+            pending.future.set_exception(error)
+        except (TypeError, ValueError, RecursionError) as error:
+            pending.future.set_exception(NotCommitted(f"not committed: {error}", pending.id))
+        else:
+            pending.future.add_done_callback(lambda f: self._queue.fail(pending, "") if f.cancelled() else None)
+        return pending.future
+
+    def close(self, timeout: float | None = None) -> None:
+        """Refuses new events, and waits until all others have their outcome.
+
+        After the timeout, the remaining events fail, and close raises a TimeoutError that counts them.
+        """
+        if os.getpid() != self._process:
+            return  # the events and the connection are the parent's
+        try:
+            left = self._queue.close(timeout)
+        finally:
+            self._connection.interrupt(for_good=True)
+        if left:
+            raise TimeoutError(f"close producer: gave up {left} events")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self.close(0 if kind is KeyboardInterrupt else None)
+
+    def _watch_deadlines(self) -> None:
+        while self._queue.await_work():
+            time.sleep(_TICK)
+            self._queue.expire()
+            self._connection.interrupt()
+
+    def _send_all(self) -> None:
+        """Has one request under way, which holds the oldest events. That keeps their order."""
+        while self._queue.await_work() and not self._queue.stopped.wait(self._route.wait()):
+            batch, body = self._queue.take(self._events, self._body_bytes)
+            if not batch:
+                continue
+            began, address = time.monotonic(), self._route.current
+            answer = self._connection.post(address, body, len(batch))
+            if isinstance(answer, Success):
+                self._commit(batch, answer)
+                continue
+            self._queue.release(batch, began if answer.unknown else math.inf)
+            if self._refuse(batch, len(body), answer) and not self._queue.stopped.is_set():
+                self._queue.trouble = f"{address.host}:{address.port}: {answer.reason}"
+                _log.warning("a request will be repeated: %s", self._queue.trouble)
+        self._connection.close()
+
+    def _commit(self, batch: list[Pending], answer: Success) -> None:
+        self._route.succeeded(answer.node, answer.leader)
+        self._queue.trouble, self._events = "", min(2 * self._events, _REQUEST_EVENTS)
+        for event, result in zip(batch, answer.results):
+            if result.get("conflict"):
+                self._queue.release([event], math.inf)
+                self._queue.fail(event, "the channel has another event with this id")
+            else:
+                duplicate, poisoned = "duplicate_of" in result, result.get("poisoned", False)
+                self._queue.commit(event, Receipt(event.id, result["position"], duplicate, poisoned))
+
+    def _refuse(self, batch: list[Pending], size: int, failure: Failure) -> bool:
+        """Handles a failed request. Returns whether all its events stay in the queue."""
+        problem, half = failure.problem, max(len(batch) // 2, 1)
+        if failure.unknown or problem is None or problem.status in (503, 408):
+            self._events = half
+            self._route.rest(failure.retry_after)
+            self._route.next()
+        elif isinstance(failure.ordinal, int) and 0 <= failure.ordinal < len(batch):
+            self._events = half
+            self._queue.fail(batch[failure.ordinal], failure.reason, problem)
+            return False
+        elif problem.status in (429, 507):
+            self._route.rest(failure.retry_after)
+        elif problem.status == 413 and len(batch) > 1:
+            self._body_bytes = size // 2
+        elif problem.status == 400 and len(batch) > 1:
+            self._events = half
+        else:
+            self._events = min(2 * self._events, _REQUEST_EVENTS)
+            for event in batch:
+                self._queue.fail(event, failure.reason, problem)
+            return False
+        return True

@@ -1,0 +1,179 @@
+"""The events that have no outcome yet."""
+
+import math
+import threading
+import time
+from collections import OrderedDict
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+
+from ._event import NotCommitted, Problem, Receipt, UnknownOutcome
+
+CLOSED = "the producer is closed"
+TIMED_OUT = "the timeout has passed"
+
+
+@dataclass(eq=False, slots=True)
+class Pending:
+    id: str
+    deadline: float
+    text: bytes = b""
+    future: Future[Receipt] = field(default_factory=Future)
+    started: bool = False  # the future can no longer be cancelled
+    sending: bool = False  # the request under way holds it
+    doubted: float = math.inf  # the start of its first request with an unknown outcome
+
+    def start(self) -> bool:
+        """Returns False if the caller has cancelled the event."""
+        if not self.started:
+            self.started = True
+            self.future.set_running_or_notify_cancel()
+        return not self.future.cancelled()
+
+
+class Queue:
+    """Safe for all threads. It resolves futures without its lock, because they run the caller's callbacks."""
+
+    def __init__(self, max_events: int, max_bytes: int, repeat_for: float) -> None:
+        self._max_events, self._max_bytes, self._repeat_for = max_events, max_bytes, repeat_for
+        # Held by the one caller that may wait for room, so that small events cannot starve a large one.
+        self._turn = threading.Lock()
+        self._lock = threading.RLock()
+        self._work = threading.Condition(self._lock)
+        self._room = threading.Condition(self._lock)
+        self._events: OrderedDict[Pending, None] = OrderedDict()  # oldest first, with those of the request under way
+        self._count = self._bytes = 0  # of the events whose futures are not resolved
+        self._first_deadline = math.inf
+        self._closed = False
+        self.stopped = threading.Event()
+        self.trouble = ""  # why the last request failed
+
+    def add(self, event: Pending) -> None:
+        """Waits for room, or raises NotCommitted."""
+        size = len(event.text)
+        if size > self._max_bytes:
+            raise _refused(event, f"the event has {size} bytes, and the producer's max_bytes is {self._max_bytes}")
+        if not self._turn.acquire(timeout=_left(event.deadline)):
+            raise _refused(event, self._with_trouble(TIMED_OUT))
+        try:
+            with self._lock:
+                self._room.wait_for(lambda: self._closed or self._fits(size), _left(event.deadline))
+                if self._closed:
+                    raise _refused(event, CLOSED)
+                if time.monotonic() >= event.deadline or not self._fits(size):
+                    raise _refused(event, self._with_trouble(TIMED_OUT))
+                self._events[event] = None
+                self._count += 1
+                self._bytes += size
+                self._first_deadline = min(self._first_deadline, event.deadline)
+                self._work.notify_all()
+        finally:
+            self._turn.release()
+
+    def await_work(self) -> bool:
+        """Returns False once the queue has stopped."""
+        with self._lock:
+            self._work.wait_for(lambda: self._events or self.stopped.is_set())
+            return not self.stopped.is_set()
+
+    def take(self, most: int, body_bytes: int) -> tuple[list[Pending], bytes]:
+        """Returns the oldest events for a request, and its body. They stay in the queue."""
+        batch: list[Pending] = []
+        overdue = []
+        with self._lock:
+            size, now = 1, time.monotonic()
+            for event in self._events:
+                size += len(event.text) + 1
+                if self.stopped.is_set() or len(batch) == most or (batch and size > body_bytes):
+                    break
+                if now >= event.deadline or not event.start():
+                    overdue.append((event, TIMED_OUT))
+                elif now - event.doubted > self._repeat_for:
+                    reason = f"not repeated after {self._repeat_for}s, because the channel may have forgotten its id"
+                    overdue.append((event, reason))
+                else:
+                    event.sending = True
+                    batch.append(event)
+            body = b"[%b]" % b",".join(event.text for event in batch)
+        for event, reason in overdue:
+            self.fail(event, self._with_trouble(reason))
+        return batch, body
+
+    def release(self, batch: list[Pending], doubted: float) -> None:
+        """Notes that a request ended without a receipt for these events.
+
+        doubted is the start of the request if its outcome is unknown, and otherwise infinite.
+        """
+        with self._lock:
+            for event in batch:
+                event.doubted = min(event.doubted, doubted)  # first, because fail reads both without the lock
+                event.sending = False
+
+    def expire(self) -> None:
+        with self._lock:
+            now = time.monotonic()
+            if now < self._first_deadline:
+                return
+            late = [event for event in self._events if event.deadline <= now]
+            self._first_deadline = min((e.deadline for e in self._events if e.deadline > now), default=math.inf)
+        for event in late:
+            self.fail(event, self._with_trouble(TIMED_OUT))
+
+    def commit(self, event: Pending, receipt: Receipt) -> None:
+        self._finish(event, lambda: event.future.set_result(receipt))
+
+    def fail(self, event: Pending, reason: str, problem: Problem | None = None) -> None:
+        """The one place that chooses between the two errors."""
+
+        def resolve() -> None:
+            if event.sending or event.doubted < math.inf:
+                event.future.set_exception(UnknownOutcome(f"outcome unknown: {reason}", event.id, problem))
+            else:
+                event.future.set_exception(_refused(event, reason, problem))
+
+        self._finish(event, resolve)
+
+    def close(self, timeout: float | None) -> int:
+        """Waits for all outcomes, and stops. Returns the number of events that it gave up."""
+        try:
+            with self._lock:
+                self._closed = True
+                self._room.notify_all()
+                self._room.wait_for(lambda: self._count == 0, timeout)
+        finally:  # also after Ctrl-C
+            with self._lock:
+                self.stopped.set()
+                self._work.notify_all()
+                left = list(self._events)
+            for event in left:
+                self.fail(event, self._with_trouble(CLOSED))
+        return len(left)
+
+    def _finish(self, event: Pending, resolve: Callable[[], None]) -> None:
+        """Gives an event its outcome, unless it has one. No later request holds the event."""
+        with self._lock:
+            if event not in self._events:
+                return
+            del self._events[event]
+            wanted, size, event.text = event.start(), len(event.text), b""
+        if wanted:
+            resolve()
+        with self._lock:
+            self._count -= 1
+            self._bytes -= size
+            self._room.notify_all()
+
+    def _fits(self, size: int) -> bool:
+        return self._count < self._max_events and self._bytes + size <= self._max_bytes
+
+    def _with_trouble(self, reason: str) -> str:
+        return f"{reason} (the last request failed: {self.trouble})" if self.trouble else reason
+
+
+def _refused(event: Pending, reason: str, problem: Problem | None = None) -> NotCommitted:
+    return NotCommitted(f"not committed: {reason}", event.id, problem)
+
+
+def _left(deadline: float) -> float:
+    return min(max(0, deadline - time.monotonic()), threading.TIMEOUT_MAX / 2)

@@ -1,0 +1,128 @@
+"""The signatures of webhooks, and their events."""
+
+import base64
+import contextlib
+import hashlib
+import hmac
+import json
+import re
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+from urllib.parse import unquote
+
+
+class Unverified(Exception):
+    """A request is not from Penstock, or is too old or too large. Answer 401."""
+
+
+class Headers(Protocol):
+    """A dict, or the headers of any web framework. The case of the names does not matter."""
+
+    def items(self) -> Iterable[tuple[str, str]]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Delivery:
+    """One event of a verified webhook."""
+
+    id: str
+    source: str
+    type: str
+    mark: str
+    """The same for every delivery of this event, and for no other event. Store it to recognise repeats."""
+    attributes: dict[str, str]
+    """All attributes by their CloudEvents names. In binary mode, the signature covers only id and source."""
+    data: Any
+    """The parsed value if it is JSON, None if there is no data, and otherwise bytes."""
+
+
+class Verifier:
+    """Checks the signatures of Penstock's webhooks. An event can arrive more than once: see docs/guides/receiving.md.
+
+    Args:
+        secrets: each is whsec_ followed by base64. A request passes if any of them has signed it.
+        tolerance: how many seconds a request's timestamp may be from this clock.
+        max_bytes: bounds the body. Give your web server this limit too, so that it reads no more.
+    """
+
+    def __init__(self, secrets: str | Sequence[str], *, tolerance: float = 300, max_bytes: int = 16 << 20) -> None:
+        self._keys = [_key(secret) for secret in ([secrets] if isinstance(secrets, str) else secrets)]
+        if not self._keys:
+            raise ValueError("no webhook secret given")
+        self._tolerance, self._max_bytes = tolerance, max_bytes
+
+    def verify(self, headers: Headers, body: bytes) -> list[Delivery]:
+        """Returns the events of a request, or raises Unverified. body must be the bytes as received."""
+        lower = {name.lower(): value for name, value in headers.items()}
+        try:
+            self._check(lower, body)
+            return _deliveries(lower, body)
+        except (ValueError, TypeError, AttributeError) as error:  # unsigned headers can claim the wrong mode
+            raise Unverified(f"webhook not verified: {error}") from error
+
+    def _check(self, headers: dict[str, str], body: bytes) -> None:
+        if len(body) > self._max_bytes:
+            raise ValueError(f"the body has more than {self._max_bytes} bytes")
+        id, timestamp = headers.get("webhook-id", ""), headers.get("webhook-timestamp", "")
+        if not id or "." in id:  # a dot would shift the parts of the signed text
+            raise ValueError("webhook-id is missing or has a dot")
+        if not re.fullmatch("[0-9]{1,12}", timestamp) or abs(time.time() - int(timestamp)) > self._tolerance:
+            raise ValueError(f"webhook-timestamp is not within {self._tolerance}s of this clock")
+        signed, signatures = f"{id}.{timestamp}.".encode() + body, headers.get("webhook-signature", "").encode().split()
+        for key in self._keys:
+            want = b"v1," + base64.b64encode(hmac.digest(key, signed, "sha256"))
+            if any(hmac.compare_digest(got, want) for got in signatures):
+                return
+        raise ValueError("no signature matches")
+
+
+def _key(secret: str) -> bytes:
+    with contextlib.suppress(ValueError):
+        if key := base64.b64decode(secret.strip().removeprefix("whsec_"), validate=True):
+            return key
+    raise ValueError("webhook secret: want whsec_ followed by base64")
+
+
+def _deliveries(headers: dict[str, str], body: bytes) -> list[Delivery]:
+    """Tells a batch by the webhook-id, because the content type is not signed."""
+    if not headers["webhook-id"].startswith("evt_"):
+        return [_structured(members) for members in json.loads(body)]
+    if headers.get("content-type", "").startswith("application/cloudevents"):
+        delivery = _structured(json.loads(body))
+    else:
+        attributes = {name[3:]: unquote(value) for name, value in headers.items() if name.startswith("ce-")}
+        if headers.get("content-type"):
+            attributes["datacontenttype"] = headers["content-type"]
+        delivery = _delivery(attributes, _decode(body, attributes))
+    if delivery.mark != headers["webhook-id"]:
+        raise ValueError("the event does not match webhook-id")
+    return [delivery]
+
+
+def _structured(members: dict[str, Any]) -> Delivery:
+    data, encoded = members.pop("data", None), members.pop("data_base64", None)
+    attributes = {name: value if isinstance(value, str) else json.dumps(value) for name, value in members.items()}
+    if encoded is not None:
+        data = _decode(base64.b64decode(encoded), attributes)
+    elif isinstance(data, str) and not _is_json(attributes.get("datacontenttype", "application/json")):
+        data = data.encode() or None
+    return _delivery(attributes, data)
+
+
+def _delivery(attributes: dict[str, str], data: Any) -> Delivery:
+    id, source = attributes.get("id", ""), attributes.get("source", "")
+    digest = hashlib.sha256(len(source.encode()).to_bytes(8, "big") + (source + id).encode()).hexdigest()
+    return Delivery(id, source, attributes.get("type", ""), "evt_" + digest[:32], attributes, data)
+
+
+def _decode(data: bytes, attributes: dict[str, str]) -> Any:
+    if _is_json(attributes.get("datacontenttype", "")):
+        with contextlib.suppress(ValueError):  # a producer may call any bytes JSON
+            return json.loads(data)
+    return data or None
+
+
+def _is_json(content_type: str) -> bool:
+    return content_type.partition(";")[0].strip().lower().endswith(("/json", "+json"))

@@ -1,0 +1,154 @@
+// The events that have no outcome yet.
+"use strict";
+/** @import { Problem, Receipt } from "../penstock" */
+
+const { NotCommitted, UnknownOutcome, messageOf } = require("./event.js");
+
+class Pending {
+  text = "";
+  bytes = 0;
+  sending = false; // the request under way holds it
+  doubted = Infinity; // the start of its first request with an unknown outcome
+  admit = () => {};
+  /** @type {(receipt: Receipt) => void} */
+  resolve = () => {};
+  /** @type {(error: Error) => void} */
+  reject = () => {};
+
+  /** @param {string} id @param {AbortSignal | undefined} signal */
+  constructor(id, signal) {
+    this.id = id;
+    this.signal = signal;
+    /** @type {Promise<Receipt>} */
+    this.receipt = new Promise((resolve, reject) => Object.assign(this, { resolve, reject }));
+  }
+}
+
+class Queue {
+  /** Oldest first, with those of the request under way. @type {Set<Pending>} */
+  #events = new Set();
+  /** The calls that wait for room. @type {Set<Pending>} */
+  #waiting = new Set();
+  /** A signal has one listener for all its events, because each further one costs more. @type {Map<AbortSignal, Set<Pending>>} */
+  #signals = new Map();
+  #bytes = 0;
+  #limits;
+  #changed;
+  #admitting = false;
+  trouble = ""; // why the last request failed
+
+  /**
+   * @param {{ maxEvents: number, maxBytes: number, repeatForMs: number }} limits
+   * @param {() => void} changed is called soon after events have come or gone
+   */
+  constructor(limits, changed) {
+    this.#limits = limits;
+    this.#changed = changed;
+  }
+
+  get size() {
+    return this.#events.size + this.#waiting.size;
+  }
+
+  /** @param {Pending} event */
+  add(event) {
+    const { signal, bytes } = event;
+    const { maxBytes } = this.#limits;
+    if (bytes > maxBytes) throw new RangeError(`the event has ${bytes} bytes, and the producer's maxBytes is ${maxBytes}`);
+    if (signal) {
+      signal.throwIfAborted();
+      if (!this.#signals.has(signal)) signal.addEventListener("abort", this.#abort);
+      this.#signals.set(signal, (this.#signals.get(signal) ?? new Set()).add(event));
+    }
+    this.#waiting.add(event);
+    this.#admitSoon();
+  }
+
+  /**
+   * Returns the oldest events for a request, and its body. They stay in the queue.
+   * @param {number} most @param {number} bodyBytes
+   */
+  take(most, bodyBytes) {
+    const batch = [];
+    const { repeatForMs } = this.#limits;
+    const now = performance.now();
+    let size = 1;
+    for (const event of this.#events) {
+      if (now - event.doubted > repeatForMs) {
+        this.#giveUp(event, `not repeated after ${repeatForMs} ms, because the channel may have forgotten its id`);
+        continue;
+      }
+      if (batch.length === most || (batch.length > 0 && size + event.bytes + 1 > bodyBytes)) break;
+      size += event.bytes + 1;
+      event.sending = true;
+      batch.push(event);
+    }
+    return { batch, size, body: `[${batch.map((event) => event.text).join()}]` };
+  }
+
+  /** @param {Pending} event @param {Receipt} receipt */
+  commit(event, receipt) {
+    this.#remove(event);
+    event.resolve(receipt);
+  }
+
+  /**
+   * The one place that chooses between the two errors. The first outcome of an event counts.
+   * @param {Pending} event @param {string} reason @param {Problem} [problem]
+   */
+  fail(event, reason, problem) {
+    this.#remove(event);
+    if (event.sending || event.doubted < Infinity) event.reject(new UnknownOutcome(`outcome unknown: ${reason}`, event.id, problem));
+    else event.reject(new NotCommitted(`not committed: ${reason}`, event.id, problem));
+  }
+
+  /** @param {string} reason */
+  abandon(reason) {
+    for (const event of [...this.#events, ...this.#waiting]) this.#giveUp(event, reason);
+  }
+
+  /** @param {Pending} event @param {string} reason */
+  #giveUp(event, reason) {
+    this.fail(event, this.trouble ? `${reason} (the last request failed: ${this.trouble})` : reason);
+  }
+
+  /** @param {{ target: unknown }} abort */
+  #abort = ({ target }) => {
+    const signal = /** @type {AbortSignal} */ (target);
+    for (const event of this.#signals.get(signal) ?? []) this.#giveUp(event, messageOf(signal.reason));
+  };
+
+  /** No later request holds the event. @param {Pending} event */
+  #remove(event) {
+    if (this.#events.delete(event)) this.#bytes -= event.bytes;
+    this.#waiting.delete(event);
+    event.text = "";
+    event.admit();
+    const { signal } = event;
+    const sharing = signal && this.#signals.get(signal);
+    if (signal && sharing?.delete(event) && sharing.size === 0) {
+      this.#signals.delete(signal);
+      signal.removeEventListener("abort", this.#abort);
+    }
+    this.#admitSoon();
+  }
+
+  // Runs once for many changes, because finding the start of a Set takes long after many deletions.
+  #admitSoon() {
+    if (this.#admitting) return;
+    this.#admitting = true;
+    queueMicrotask(() => {
+      this.#admitting = false;
+      for (const event of this.#waiting) {
+        if (this.#events.size >= this.#limits.maxEvents || this.#bytes + event.bytes > this.#limits.maxBytes) break;
+        this.#waiting.delete(event);
+        this.#events.add(event);
+        this.#bytes += event.bytes;
+        event.admit();
+      }
+      this.#changed();
+    });
+  }
+}
+
+module.exports = { Pending, Queue };

@@ -1,0 +1,131 @@
+/** A CloudEvent for a Producer. docs/reference/events.md has the limits. */
+export interface Event {
+  type: string;
+  /** Encoded as JSON, except that a Uint8Array is sent as binary data. */
+  data?: unknown;
+  /** Identifies the event, together with the producer's source. The default is a random one. */
+  id?: string;
+  /** The order key, the attribute partitionkey. */
+  key?: string;
+  /** The default is application/json, or application/octet-stream for a Uint8Array. */
+  contentType?: string;
+  subject?: string;
+  /** The attribute dataschema. */
+  schema?: string;
+  /** The producer sets none, because a repeat with another time would be a conflict. */
+  time?: Date;
+  /** Further attributes, such as traceparent and tracestate. */
+  extensions?: Record<string, string>;
+}
+
+/** Describes a committed event. */
+export interface Receipt {
+  id: string;
+  position: string;
+  /** The channel had the event already, perhaps from an earlier attempt of this producer. */
+  duplicate: boolean;
+  /** The event is invalid for the channel, which keeps it as poison and does not deliver it. */
+  poisoned: boolean;
+}
+
+/** The answer to a refused request. */
+export interface Problem {
+  status: number;
+  /** A stable name such as "bad-event". It is empty if the answer is not from a node. */
+  kind: string;
+  detail: string;
+}
+
+/** An event has not got a receipt. */
+export class SendError extends Error {
+  constructor(message: string, id: string, problem?: Problem);
+  readonly id: string;
+  /** Set if an answer is the cause. */
+  readonly problem: Problem | undefined;
+}
+
+/** No request of the producer has stored the event, and none will. */
+export class NotCommitted extends SendError {}
+
+/** The event may or may not be committed. Send it again with the same id. */
+export class UnknownOutcome extends SendError {}
+
+export interface ProducerOptions {
+  /** The nodes or their load balancer, each as host:port or a URL. A string is split at commas. */
+  addresses: string | readonly string[];
+  channel: string;
+  /** The attribute of all its events, such as "/shop". */
+  source: string;
+  token?: string | undefined;
+  /** Certificates and key, as PEM. If this is set, an address without a scheme means https. */
+  tls?: { ca?: string; cert?: string; key?: string } | undefined;
+  /** Bounds the events that have no outcome yet. The default is 10,000. */
+  maxEvents?: number;
+  /** Bounds their size. The default is 16 MiB. */
+  maxBytes?: number;
+  /** Limits one request. The default of 15 s exceeds a node's deadline, so that its answer arrives first. */
+  requestTimeoutMs?: number;
+  /**
+   * How long an event is repeated after a request with an unknown outcome. Keep it below the channel's dedup.window,
+   * or a repeat may be stored again. The default is 5 minutes.
+   */
+  repeatForMs?: number;
+  /** Is told why a request will be repeated. */
+  onRetry?: (reason: string) => void;
+}
+
+export interface WaitOptions {
+  /** Ends the wait, such as AbortSignal.timeout(5000). Without one, it lasts while the cluster is away or overloaded. */
+  signal?: AbortSignal | undefined;
+}
+
+/** Sends the events of one source to one channel, in the order of the calls. docs/guides/sending.md has the rules. */
+export class Producer {
+  constructor(options: ProducerOptions);
+  /** Resolves when the event is committed, or rejects with NotCommitted or UnknownOutcome. */
+  send(event: Event, options?: WaitOptions): Promise<Receipt>;
+  /**
+   * Resolves as soon as the producer has room for the event, and never rejects. receipt has the outcome of send, and the
+   * signal applies until then. Await each call before the next: the bounds cannot cover calls that wait for room.
+   */
+  enqueue(event: Event, options?: WaitOptions): Promise<{ receipt: Promise<Receipt> }>;
+  /**
+   * Refuses new events, and resolves when all others have their outcome. If the signal aborts first, the remaining events
+   * fail, and close rejects with an error that counts them.
+   */
+  close(options?: WaitOptions): Promise<void>;
+}
+
+/** One event of a verified webhook. */
+export interface Delivery {
+  id: string;
+  source: string;
+  type: string;
+  /** The same for every delivery of this event, and for no other event. Store it to recognise repeats. */
+  mark: string;
+  /** All attributes by their CloudEvents names. In binary mode, the signature covers only id and source. */
+  attributes: Record<string, string>;
+  /** The parsed value if it is JSON, undefined if there is no data, and otherwise a Buffer. */
+  data: unknown;
+}
+
+export interface VerifierOptions {
+  /** How far a request's timestamp may be from this clock. The default is 5 minutes. */
+  toleranceMs?: number;
+  /** Bounds the body. The default is 16 MiB. Give your web server this limit too, so that it reads no more. */
+  maxBytes?: number;
+}
+
+/** The headers of node:http, or those of fetch. The case of the names does not matter. */
+export type RequestHeaders = Record<string, string | string[] | undefined> | Iterable<[string, string]>;
+
+/** A request is not from Penstock, or is too old or too large. Answer 401. */
+export class Unverified extends Error {}
+
+/** Checks the signatures of Penstock's webhooks. An event can arrive more than once: see docs/guides/receiving.md. */
+export class Verifier {
+  /** Each secret is whsec_ followed by base64. A request passes if any of them has signed it. */
+  constructor(secrets: string | readonly string[], options?: VerifierOptions);
+  /** Returns the events of a request, or throws Unverified. body must be the bytes as received. */
+  verify(headers: RequestHeaders, body: Uint8Array): Delivery[];
+}
