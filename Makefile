@@ -119,6 +119,14 @@ receiver-deps: postgresql-installed bin/node_modules
 	@/usr/bin/python3 -c 'import psycopg2' 2>/dev/null || { $(APT_INSTALL) python3-psycopg2; }
 	@command -v node >/dev/null || { $(APT_INSTALL) nodejs; }
 
+# The clients in Python and TypeScript are installed as a user would, and checked against their types.
+.PHONY: client-deps
+test-systems soak: client-deps
+client-deps:
+	@/usr/bin/python3 -c 'import ensurepip' 2>/dev/null || { $(APT_INSTALL) python3-venv; }
+	@{ command -v node && command -v npm; } >/dev/null || { $(APT_INSTALL) nodejs npm; }
+	tools/servers/install.sh typescript mypy
+
 # The example plugin in Python is tested directly, in an image, and under systemd.
 .PHONY: plugin-deps generate
 test-systems soak: plugin-deps

@@ -20,6 +20,8 @@ declare -A versions=(
 	[tinyproxy]=debian
 	[schemathesis]=4.32.5
 	[openapi-python-client]=0.29.1
+	[typescript]=5.9.3
+	[mypy]=1.18.2
 	[kubernetes-1.34]=1.34.3
 	[kubernetes-1.30]=1.30.3
 )
@@ -79,7 +81,11 @@ fetch() {
 	syslog-ng) update_lists; from_debian $(with_libraries syslog-ng-core syslog-ng-mod-http) ;;
 	collectd) update_lists; from_debian $(with_libraries collectd-core) libyajl2 ;;
 	tinyproxy) from_debian tinyproxy-bin ;;
-	schemathesis | openapi-python-client) /usr/bin/python3 -m venv "$dir" && "$dir/bin/pip" install --quiet "$name==$version" ;;
+	mypy | schemathesis | openapi-python-client) /usr/bin/python3 -m venv "$dir" && "$dir/bin/pip" install --quiet "$name==$version" ;;
+	typescript)
+		need npm "apt-get install npm"
+		npm install --silent --no-package-lock --prefix "$dir" "typescript@$version" @types/node@18.19.130
+		;;
 	dynalite | axe-core)
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "$name@$version"

@@ -1,0 +1,143 @@
+package clients
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client"
+	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/systems"
+)
+
+// cluster is three real nodes without tokens.
+type cluster struct {
+	*client.Client
+	t         *testing.T
+	binary    string
+	nodes     []launch.Node
+	addresses []string
+	processes []*launch.Process
+}
+
+// startCluster adds more to the configuration of each node.
+func startCluster(t *testing.T, more string) *cluster {
+	binary, err := launch.Binary()
+	require.NoError(t, err)
+	nodes, err := launch.LayOut(t.TempDir(), "clients", 3, func(string) string { return "wal: {segment_bytes: 4MiB}\n" + more })
+	require.NoError(t, err)
+	c := &cluster{t: t, binary: binary, nodes: nodes, processes: make([]*launch.Process, len(nodes))}
+	t.Cleanup(func() {
+		for _, p := range c.processes {
+			p.Kill()
+		}
+	})
+	for i, n := range nodes {
+		c.addresses = append(c.addresses, n.HTTP)
+		c.start(i)
+	}
+	c.Client = connect(t, c.addresses...)
+	c.leader()
+	return c
+}
+
+func connect(t *testing.T, addresses ...string) *client.Client {
+	c, err := client.New(client.Config{Addresses: addresses})
+	require.NoError(t, err)
+	t.Cleanup(c.Close)
+	return c
+}
+
+func (c *cluster) start(node int) {
+	var err error
+	c.processes[node], err = c.nodes[node].Start(c.binary)
+	require.NoError(c.t, err)
+}
+
+// leader waits until all nodes are ready.
+func (c *cluster) leader() (node int) {
+	for _, address := range c.addresses {
+		one := connect(c.t, address)
+		require.Eventually(c.t, func() bool { return one.Ready(c.t.Context()) == nil }, patience, 25*time.Millisecond)
+	}
+	require.Eventually(c.t, func() bool {
+		status, err := c.Cluster(c.t.Context())
+		node = slices.IndexFunc(c.nodes, func(n launch.Node) bool { return n.ID == status.Leader })
+		return err == nil && node >= 0
+	}, patience, 25*time.Millisecond)
+	return node
+}
+
+// put declares a channel that is ordered by key. more has further members of its spec.
+func (c *cluster) put(name, more string) {
+	spec := fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":"key","dedup":{"window":"1h"}%s}`, name, more)
+	require.NoError(c.t, client.Retry{For: patience}.Do(c.t.Context(), func() error {
+		_, err := c.PutChannel(c.t.Context(), name, json.RawMessage(spec), client.PutOptions{})
+		return err
+	}))
+}
+
+// read returns all committed events of a channel, without their text.
+func (c *cluster) read(channel string) (events []client.TailEvent) {
+	one := connect(c.t, c.addresses[0])
+	require.NoError(c.t, client.Retry{For: patience}.Do(c.t.Context(), func() error {
+		_, err := one.Ledger(c.t.Context(), channel) // makes the node catch up
+		return err
+	}))
+	for e, err := range one.Events(c.t.Context(), channel, client.TailOptions{}) {
+		require.NoError(c.t, err)
+		e.Raw = nil
+		events = append(events, e)
+	}
+	return events
+}
+
+func TestEachRefusalOfARealNodeFailsOneEvent(t *testing.T) {
+	systems.Only(t)
+	c := startCluster(t, "limits: {events: 20, body_bytes: 8KiB, event_bytes: 2KiB, depth: 4}\n")
+	valid := command{Key: "k", Data: map[string]int{"n": 1}}
+	for _, language := range allLanguages {
+		c.put(language, `,"types":["t"],"schema":{"type":"object"}`)
+		d := open(t, language, command{Addresses: c.addresses, Channel: language})
+		var want []string
+		var refused []int
+		for i, invalid := range []command{
+			{Key: "k", Data: "against the schema"},
+			{Data: valid.Data},
+			{Key: "k", Data: valid.Data, Type: "other"},
+			{Key: "k\n", Data: valid.Data},
+			{Key: strings.Repeat("k", 5000), Data: valid.Data},
+			{Key: "k", Data: valid.Data, Extensions: map[string]string{"Upper": "x"}},
+			{Key: "k", Data: json.RawMessage(`{"a":[[[[[[1]]]]]]}`)},
+			{Key: "k", Pad: 3000},
+			{Key: "k", Pad: 8 << 20},                            // the node answers before the end of the upload
+			{Key: "k", Data: map[string]int{"n": 2}, ID: "0-0"}, // a conflict
+		} {
+			want = append(want, d.enqueueMany(fmt.Sprint(i, "-"), 50, valid)...)
+			refused = append(refused, d.enqueue(invalid))
+		}
+		for _, n := range refused {
+			// The outcome is unknown if a busy machine has caused an election.
+			require.Regexp(t, `400 bad-event|413 too-large|another event with this id`, d.outcome(n).Error, "%s: event %d", language, n)
+		}
+		again := valid
+		again.ID = "0-0"
+		require.True(t, d.expect(d.enqueue(again), committed).Duplicate)
+		var got []string
+		for _, e := range c.read(language) {
+			got = append(got, e.ID)
+		}
+		require.Equal(t, want, got, language)
+
+		c.put(language, `,"types":["t"],"on_invalid":"poison"`)
+		c.read(language) // now the first node knows the change
+		d = open(t, language, command{Addresses: c.addresses[:1], Channel: language})
+		require.True(t, d.expect(d.enqueue(command{Key: "k", Type: "other"}), committed).Poisoned)
+		require.False(t, d.expect(d.enqueue(valid), committed).Poisoned)
+	}
+}
