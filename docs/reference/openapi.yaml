@@ -796,6 +796,10 @@ paths:
                 $ref: '#/components/schemas/SendResult'
           description: Success.
           headers:
+            Penstock-Leader:
+              $ref: '#/components/headers/Penstock-Leader'
+            Penstock-Node:
+              $ref: '#/components/headers/Penstock-Node'
             X-Request-Id:
               $ref: '#/components/headers/X-Request-Id'
         "400":
@@ -993,6 +997,10 @@ paths:
                 $ref: '#/components/schemas/SendResult'
           description: Success.
           headers:
+            Penstock-Leader:
+              $ref: '#/components/headers/Penstock-Leader'
+            Penstock-Node:
+              $ref: '#/components/headers/Penstock-Node'
             X-Request-Id:
               $ref: '#/components/headers/X-Request-Id'
         "400":
@@ -3955,6 +3963,10 @@ components:
       schema:
         format: int64
         type: integer
+    Penstock-Leader:
+      description: The id of the leader, if the node knows it.
+      schema:
+        type: string
     Penstock-Missing:
       description: 'FIRST-LAST: skipped log indexes, which only a node that is down has.'
       schema:
@@ -3962,6 +3974,10 @@ components:
     Penstock-Next:
       description: The value of from for the next page.
       required: true
+      schema:
+        type: string
+    Penstock-Node:
+      description: The id of the node that answers.
       schema:
         type: string
     Retry-After:
@@ -6687,6 +6703,7 @@ components:
         id:
           type: string
         poisoned:
+          description: Poisoned means that the event is invalid for the channel, which keeps it as poison.
           type: boolean
         position:
           description: 'A place in the log: INDEX.ORDINAL.'

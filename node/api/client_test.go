@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"reflect"
-	"strings"
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -28,7 +28,8 @@ func (r reached) RoundTrip(q *http.Request) (*http.Response, error) {
 
 func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 	s := newSurface(t)
-	seen := reached{s.api.mux, map[string]bool{"POST /v1/channels/{channel}/inbound": true}} // that one is for other services
+	seen := reached{s.api.mux, map[string]bool{}}
+	notForIt := regexp.MustCompile(`/inbound$|/events\.json$| /[^v]`) // for other services, generated clients and monitors
 	c, err := client.New(client.Config{Addresses: []string{"n1:7070"}, Transport: seen})
 	require.NoError(t, err)
 	for _, method := range reflect.ValueOf(c).Methods() {
@@ -50,7 +51,7 @@ func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 	}
 	require.NotContains(t, seen.patterns, "", "a call leads to no route")
 	for _, r := range s.api.table() {
-		require.True(t, seen.patterns[r.pattern] || !strings.Contains(r.pattern, " /v1/"), "no call leads to %s", r.pattern)
+		require.True(t, seen.patterns[r.pattern] || notForIt.MatchString(r.pattern), "no call leads to %s", r.pattern)
 	}
 }
 

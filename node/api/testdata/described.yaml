@@ -37,6 +37,8 @@ headers:
   X-Request-Id: {description: The request's id in the node's log and in the audit trail., schema: {type: string}}
   Retry-After: {description: The seconds to wait., schema: {type: integer}}
   ETag: {description: The value for If-Match., schema: {type: string}}
+  Penstock-Node: {description: The id of the node that answers., schema: {type: string}}
+  Penstock-Leader: {description: "The id of the leader, if the node knows it.", schema: {type: string}}
   Penstock-Next: {description: The value of from for the next page., required: true, schema: {type: string}}
   Penstock-First: {description: The first readable log index., required: true, schema: {type: integer, format: int64}}
   Penstock-Applied: {description: The last log index that the node has applied., required: true, schema: {type: integer, format: int64}}
@@ -110,6 +112,7 @@ operations:
     summary: Send events in any format. The node commits all of them or none
     statuses: [409, 415, 507]
     security: [password]
+    headers: &leader [Penstock-Node, Penstock-Leader]
     parameters: &sending
       query source: {description: The source that offset belongs to., minLength: 1, maxLength: 256}
       query partition: {description: The partition that offset belongs to., maxLength: 256}
@@ -133,6 +136,7 @@ operations:
     summary: Send an array of CloudEvents. The node commits all of them or none
     statuses: [409, 415, 507]
     security: [password]
+    headers: *leader
     parameters: *sending
     request: {application/json: *batch}
   POST /v1/channels/{channel}/inbound:
