@@ -202,12 +202,12 @@ tools-deps: deps
 .PHONY: chart-tools test-kubernetes
 test-systems soak: chart-tools openapi-tools
 
-# Two generators of clients, and a program that makes requests from the OpenAPI document.
+# Two generators of clients, a program that makes requests from the OpenAPI document, and the offsets table for those.
 .PHONY: openapi-tools
 openapi-tools: bin/oapi-codegen
 	@command -v ip >/dev/null || { $(APT_INSTALL) iproute2; }
 	@/usr/bin/python3 -c 'import ensurepip' 2>/dev/null || { $(APT_INSTALL) python3-venv; }
-	tools/servers/install.sh schemathesis openapi-python-client
+	tools/servers/install.sh schemathesis openapi-python-client dynalite
 
 bin/oapi-codegen:
 	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen@v2.9.0
@@ -340,7 +340,7 @@ down: compose-installed
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
-PARTS     ?= ingest,emit,filters,outbox,tls,connectors,distant
+PARTS     ?= ingest,emit,filters,outbox,tls,traces,connectors,distant
 BENCH_DIR ?= $(CURDIR)/bin
 
 bin/compare:

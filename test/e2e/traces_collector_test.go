@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -44,14 +43,13 @@ service: {pipelines: {traces: {receivers: [otlp], exporters: [file]}}}
 `, c.http, c.grpc, c.file), 0o600))
 	process, err := launch.Start(exec.Command(binary, config), log)
 	require.NoError(t, err)
-	t.Cleanup(process.Kill)
-	eventually(t, time.Minute, "the collector", func() error {
-		conn, err := net.Dial("tcp", c.http)
-		if err != nil {
-			return fmt.Errorf("%w\n%s", err, tailOf(log, 2000))
+	t.Cleanup(func() {
+		if process.Kill(); t.Failed() {
+			t.Logf("--- log of the collector\n%s", tailOf(log, 4000))
 		}
-		return conn.Close()
 	})
+	waitListening(t, c.http)
+	waitListening(t, c.grpc)
 	return c
 }
 

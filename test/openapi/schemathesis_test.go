@@ -64,7 +64,7 @@ func TestSchemathesisFindsNo500AndNoAnswerOutsideTheDocument(t *testing.T) {
 	require.Empty(t, without, "these operations never succeeded")
 }
 
-// isolated reports whether this process has a network without a way out. If not, it runs the test in one that has.
+// isolated reports whether this process has a network without a way out. If not, it runs the test in such a network.
 // Schemathesis invents webhook URLs, and the node would call them.
 func isolated(t *testing.T) bool {
 	const inside = "PENSTOCK_TEST_ISOLATED"
@@ -75,11 +75,14 @@ func isolated(t *testing.T) bool {
 	}
 	self, err := os.Executable()
 	require.NoError(t, err)
-	args := []string{"--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh", self, "-test.v", "-test.run", "^" + t.Name() + "$"}
+	args := []string{"--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh"}
 	if os.Getuid() != 0 {
 		args = append([]string{"--map-root-user"}, args...)
 	}
-	cmd := exec.CommandContext(t.Context(), "unshare", args...)
+	if out, err := exec.Command("unshare", append(args, "true")...).CombinedOutput(); err != nil {
+		t.Skipf("this machine cannot create a network namespace: %v\n%s", err, out)
+	}
+	cmd := exec.CommandContext(t.Context(), "unshare", append(args, self, "-test.v", "-test.run", "^"+t.Name()+"$")...)
 	cmd.Env = slices.Concat(os.Environ(), testbucket.Env, []string{inside + "=1", "PENSTOCK_SECRET_HOOK=" + hookSecret})
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
