@@ -22,7 +22,6 @@ type options struct {
 	rounds, runs, events  int
 	parts                 []string
 	only                  string
-	short                 bool
 	host                  *disturbance // of the current part
 }
 
@@ -55,11 +54,7 @@ func main() {
 	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, traces, connectors, distant, builds")
 	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
-	flag.BoolVar(&o.short, "short", false, "only check that the parts run: once, briefly, and without preparing memory and disk")
 	flag.Parse()
-	if o.short {
-		o.seconds, o.rounds, o.runs = 0.3, 1, 1
-	}
 	o.parts = strings.Split(parts, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -87,7 +82,10 @@ func run(ctx context.Context, o options) error {
 	}
 	defer os.RemoveAll(dir)
 	o.dir = dir
-	if err := prepareMachine(o); err != nil {
+	if err := touchMemory(dir); err != nil {
+		return err
+	}
+	if err := awaitSteadyDisk(dir); err != nil {
 		return err
 	}
 	for _, part := range o.parts {
@@ -101,16 +99,6 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	return nil
-}
-
-func prepareMachine(o options) error {
-	if o.short {
-		return nil
-	}
-	if err := touchMemory(o.dir); err != nil {
-		return err
-	}
-	return awaitSteadyDisk(o.dir)
 }
 
 // publish puts text between the marks of a part in the document, or prints it.

@@ -19,8 +19,8 @@ var tracedRows = []struct {
 	perWebhook int // events
 }{{manyRequests, 1}, {jsonBatches, 100}}
 
-// sampledShare is the most CPU that tracing 1 % of the requests may cost.
-const sampledShare = 0.02
+// allowedCost is the part of the CPU that tracing 1 % of the requests may add.
+const allowedCost = 0.02
 
 // compareTraces compares tracing 1 % of the requests with tracing off. With -old, it also compares off with that build.
 // Off runs in two series, because their difference shows how large a difference can be by chance.
@@ -56,7 +56,7 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := seriesCaption(o) + tracesTable(all[0], all[1], "1 %", all[2], func(off, on float64) float64 { return on / off }, sampledShare)
+	text := seriesCaption(o) + tracesTable(all[0], all[1], "1 %", all[2], func(off, on float64) float64 { return on / off }, allowedCost)
 	if o.old != "" {
 		text += "\n" + tracesTable(all[0], all[1], "old build", all[3], func(off, old float64) float64 { return off / old }, 0)
 	}
@@ -64,10 +64,8 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 }
 
 func tracedFigures(ctx context.Context, o options, p *penstock, receiver string) (out []figure, err error) {
-	if !o.short {
-		if _, err := p.load(ctx, randomBatches, steadyAfter); err != nil {
-			return nil, fmt.Errorf("warm up: %w", err)
-		}
+	if _, err := p.load(ctx, randomBatches, steadyAfter); err != nil {
+		return nil, fmt.Errorf("warm up: %w", err)
 	}
 	for _, r := range tracedRows {
 		m, err := measureRow(ctx, o, p, r.row)
