@@ -73,8 +73,9 @@ func newRenamer(from, to string, files []string) renamer {
 	}
 	from = regexp.QuoteMeta(from)
 	return renamer{
+		// A path after @ is the name of an npm package, which stays.
 		// The descriptors in generated protobuf code have a length before the path. They do not match, and stay valid.
-		packages:    regexp.MustCompile(`(?m)(^|[^\w/.-])` + from + `(/(?:` + strings.Join(names, "|") + `)\b)`),
+		packages:    regexp.MustCompile(`(?m)(^|[^\w/.@-])` + from + `(/(?:` + strings.Join(names, "|") + `)\b)`),
 		root:        regexp.MustCompile(`(?m)(^|\s)` + from + `( v| =>|$)`),
 		replacement: []byte("${1}" + to + "${2}"),
 	}
