@@ -67,7 +67,7 @@ func (l Limits) roomFor(events, copied int) *Error {
 	return nil
 }
 
-// Defaults holds the attributes for plain JSON if the request does not set them.
+// Defaults holds the attributes for plain JSON and text if the request does not set them, and how the channel reads them.
 type Defaults struct {
 	Source, Type string
 	// Time is when the request arrived. If it is zero, the events have no time.

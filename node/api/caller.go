@@ -85,7 +85,7 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 		if r.action != "" && actor.Known() {
 			a.deps.Audit.Reject(q.Context(), audit.Act{Actor: actor.Name, Action: r.action, RequestID: id, Targets: pathTargets(q)}, "forbidden")
 		}
-		a.notAllowed(err).write(w)
+		notAllowed(err).write(w)
 	case errors.Is(err, access.ErrUnavailable):
 		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, titleUnverified, err.Error()).notCommitted().write(w)
 	default:
@@ -107,7 +107,7 @@ func unauthorized(detail string) *problem {
 	return newProblem(http.StatusUnauthorized, apitype.KindUnauthorized, "no valid token", detail).notCommitted()
 }
 
-func (a *backend) notAllowed(err error) *problem {
+func notAllowed(err error) *problem {
 	return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
 }
 
@@ -117,7 +117,7 @@ func (a ingestAPI) admitEvents(ctx context.Context, offset *event.Offset, events
 	c := callerOf(ctx)
 	overQuota := a.charge(ctx, int64(max(1, len(events))), bytes)
 	if err := c.auth.Sources(c.Actor, c.channel).Check(offset, events); err != nil {
-		return a.notAllowed(err)
+		return notAllowed(err)
 	}
 	return overQuota
 }

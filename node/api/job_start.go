@@ -35,7 +35,7 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startA
 	}
 	if prob == nil && req.IgnoreFilter {
 		if err := a.mayIgnoreFilter(r, req.Channel); err != nil {
-			prob = a.notAllowed(err)
+			prob = notAllowed(err)
 		}
 	}
 	act := actOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)

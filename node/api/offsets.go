@@ -54,7 +54,7 @@ func (a channelAPI) offset(r *http.Request) (none apitype.Offset, _ *problem) {
 	}
 	source, partition := r.PathValue("source"), r.PathValue("partition")
 	if err := callerOf(ctx).visibleSources().Check(&event.Offset{Source: source}, nil); err != nil {
-		return none, a.notAllowed(err)
+		return none, notAllowed(err)
 	}
 	o, ok := a.deps.Machine.Offset(ch.Name, source, partition)
 	if !a.channelExists(ch.Index) { // the result may belong to a new channel with the same name

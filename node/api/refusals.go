@@ -27,6 +27,9 @@ const (
 	titleBrokenBody = "body not read"
 )
 
+// reasonChallenge marks a producer's request without a credential. Many programs send their password only after a 401.
+const reasonChallenge = "challenge"
+
 // unknownChannel is the label for a producer's request to a channel that does not exist. It is not a valid name.
 const unknownChannel = "(unknown)"
 
@@ -46,7 +49,7 @@ func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *ca
 	case r.takes != 0 && a.metrics.refusals.exists(c.channel):
 		key.channel = c.channel
 	}
-	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != "challenge" {
+	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != reasonChallenge {
 		a.deps.Logger.Info("events refused; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
 			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader))
 	}
@@ -62,7 +65,7 @@ func reasonOf(p *problem, q *http.Request, takes senders) string {
 	case takes == fromWebhooks:
 		return "inbound"
 	case takes == fromProducers && kind == apitype.KindUnauthorized && !hasCredential(q):
-		return "challenge" // many programs send their password only after a 401
+		return reasonChallenge
 	case kind == apitype.KindUnauthorized, kind == apitype.KindForbidden:
 		return kind
 	case p.Title == titleUnverified:
@@ -116,6 +119,7 @@ var refusalsDesc = prometheus.NewDesc("penstock_node_refused_requests_total",
 	"Refused requests. Only requests with events have a channel. docs/reference/metrics.md lists the reasons.",
 	[]string{"channel", "reason"}, nil)
 
+// newRefusals begins with some series at 0, so that a node has the metric before its first refusal.
 func newRefusals(exists func(channel string) bool) *refusals {
 	r := &refusals{exists: exists, all: map[refusal]tally{}}
 	for _, reason := range []string{"unauthorized", "forbidden", "quota", "unverified", "signature", "inbound"} {

@@ -105,7 +105,7 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 	}
 	result, err := do(ctx)
 	if errors.Is(err, access.ErrForbidden) {
-		return apitype.ActResult{}, a.notAllowed(err)
+		return apitype.ActResult{}, notAllowed(err)
 	}
 	if err != nil {
 		return apitype.ActResult{}, a.actProblem(err)

@@ -33,7 +33,7 @@ type route struct {
 	change bool
 	// action names the route in the audit record of a 403.
 	action string
-	// takes marks a route that takes events. Its refusals are counted by channel. That of producers takes Basic auth.
+	// takes marks a route that takes events. Its refusals are counted by channel. A route for producers also allows Basic auth.
 	takes senders
 	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool

@@ -42,7 +42,8 @@ func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, err
 	return none, errStaleSpec
 }
 
-// commit checks the events against one version of the spec, and proposes them once.
+// commit checks the events against one version of the spec, and proposes them once. If the request is sampled, commit
+// gives a trace context to the elements of events that have none.
 func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (r Receipt, err error) {
 	span := s.deps.Tracer.Ingest(ch.Name, events)
 	defer func() { span.End(r.RequestResult, err) }()

@@ -36,8 +36,8 @@ func New(provider trace.TracerProvider) *Tracer {
 
 // operation is a kind of span, in the terms of OpenTelemetry's conventions for messaging.
 type operation struct {
-	name, class string
-	kind        trace.SpanStartOption
+	name, typ string // messaging.operation.name and messaging.operation.type
+	kind      trace.SpanStartOption
 }
 
 var (
@@ -59,7 +59,7 @@ func (t *Tracer) start(op operation, channel string, parent event.Trace, links [
 	span.SetName(op.name + " " + channel)
 	span.SetAttributes(
 		attribute.String("messaging.system", "penstock"), attribute.String("messaging.destination.name", channel),
-		attribute.String("messaging.operation.name", op.name), attribute.String("messaging.operation.type", op.class),
+		attribute.String("messaging.operation.name", op.name), attribute.String("messaging.operation.type", op.typ),
 	)
 	if events > 1 {
 		span.SetAttributes(attribute.Int("messaging.batch.message_count", events))

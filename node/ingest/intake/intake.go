@@ -62,7 +62,7 @@ func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrSchema, err)
 	}
-	if len(ch.Spec.IDFrom)+len(ch.Spec.KeyFrom)+len(ch.Spec.TypeFrom) > 0 {
+	if len(ch.Spec.IDFrom)+len(ch.Spec.KeyFrom) > 0 || ch.Spec.TypeFrom != "" {
 		events = slices.Clone(events)
 	}
 	for i := range events {

@@ -133,7 +133,8 @@ func (r rules) deriveKey(e *event.Event, doc document) error {
 	return err
 }
 
-// derivesType goes by the value, so a stored event gets the same verdict as when it arrived.
+// derivesType reports whether the event has the channel's default type. It does not ask who has set that type, because
+// a stored event must get the same verdict as when it arrived.
 func (r rules) derivesType(e *event.Event) bool {
 	return r.spec.TypeFrom != "" && e.Type == r.spec.Type
 }

@@ -31,7 +31,8 @@ func newCounters(reg prometheus.Registerer) counters {
 	return counters{spans.WithLabelValues("exported"), spans.WithLabelValues("failed"), spans.WithLabelValues("dropped")}
 }
 
-// queue is the library's batch processor with a gate in front. The library would drop spans too, but it tells nobody.
+// queue is the library's batch processor, but it drops and counts spans before that is full. The library would drop
+// them too, but it tells nobody.
 type queue struct {
 	sdk.SpanProcessor
 	size   int64
@@ -59,7 +60,7 @@ func (q *queue) OnEnd(span sdk.ReadOnlySpan) {
 type sender struct {
 	sdk.SpanExporter
 	spans      counters
-	waiting    atomic.Int64 // spans that have passed the gate, and whose export has not begun
+	waiting    atomic.Int64 // spans that the processor has, and whose export has not begun
 	overflowed atomic.Bool  // since the last export
 	life       context.Context
 	abandon    context.CancelFunc // ends life, and so all exports
