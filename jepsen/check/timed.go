@@ -52,9 +52,10 @@ func checkWindows(in Input, f *facts) *Result {
 
 func checkWindow(r *Result, window time.Duration, id string, answers []pair) {
 	var first *pair // the event that the id stands for now
-	unclear := false
+	unclear, underWay := false, false
 	for _, p := range answers {
 		if p.complete == nil || p.complete.Type == history.Info {
+			underWay = true // a node goes on with a request whose connection has broken
 			// It may have been taken, unless the window was still open.
 			unclear = unclear || first == nil || p.complete == nil || time.Duration(p.complete.T-first.invoke.T) > window-Tolerance(window)
 			continue
@@ -76,6 +77,8 @@ func checkWindow(r *Result, window time.Duration, id string, answers []pair) {
 		case isNew && longest <= window-Tolerance(window):
 			r.fail("taken twice: %s was taken at %s, and %v later at %s, within its window of %v (%v to %v of the run)",
 				id, was, longest.Round(time.Millisecond), ack.Position, window, round(first.invoke.T), round(p.complete.T))
+		case !isNew && ack.DuplicateOf != was && underWay && longest > window-Tolerance(window):
+			unclear = true // that request was taken after the window
 		case !isNew && ack.DuplicateOf != was:
 			r.fail("%s was taken at %s, and its repeat is called a duplicate of %s", id, was, ack.DuplicateOf)
 		case !isNew && shortest >= Forgotten(window):

@@ -102,6 +102,13 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 			in.sent(2*time.Second, "a", history.Info)
 			in.sent(last, "a", history.OK, at(8))
 		}, "taken twice"},
+		"a request whose connection broke in the window may be taken after it": {func(in *timed) {
+			in.sent(0, "b", history.OK, at(4))
+			in.sent(last, "b", history.OK, repeat(4))
+			in.sent(0, "a", history.OK, at(5))
+			in.sent(last, "a", history.Info)
+			in.sent(later, "a", history.OK, repeat(9))
+		}, ""},
 		"an unknown answer after it may have been the new first": {func(in *timed) {
 			in.sent(0, "b", history.OK, at(4))
 			in.sent(last, "b", history.OK, repeat(4))
