@@ -2,6 +2,7 @@ package event
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -107,8 +108,23 @@ func Decompress(h http.Header, wire []byte, body io.Reader, lim Limits) ([]byte,
 	case encoding == "":
 		return wire, nil
 	}
-	limit := lim.WithDefaults().BodyBytes
-	return inflate(encoding, wire, limit, overLimit("body", limit), growOf(body), workOf(body))
+	limit, grow, work := lim.WithDefaults().BodyBytes, growOf(body), workOf(body)
+	// Work for the whole limit is dear before a signature is known. So the stated size comes first, as a limit of its own.
+	if size := statedSize(encoding, wire); smallBody < size && size < limit {
+		if plain, err := inflate(encoding, wire, size, func() error { return errLimit }, grow, work); !errors.Is(err, errLimit) {
+			return plain, err
+		}
+	}
+	return inflate(encoding, wire, limit, overLimit("body", limit), grow, work)
+}
+
+// statedSize returns the size that the end of a gzip stream states, which may be wrong. The stream's own size is the
+// minimum, because all of it must be read. It returns 0 for zstd, whose window costs more than a small content.
+func statedSize(encoding string, wire []byte) int {
+	if encoding != "gzip" || len(wire) < 4 {
+		return 0
+	}
+	return max(len(wire), int(binary.LittleEndian.Uint32(wire[len(wire)-4:])))
 }
 
 func overLimit(what string, limit int) func() error {
