@@ -66,7 +66,10 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 		return a.uploadProblem(w, err)
 	}
 	request.Received = time.Now()
-	receipt, err := a.deps.Ingest.AcceptWebhook(ctx, ch, request)
+	receipt, err := a.deps.Ingest.AcceptWebhook(ctx, ch, request, func(bytes int64) bool { return upload.reserve(ctx, &held, bytes) })
+	if errors.Is(err, ingest.ErrNoRoom) {
+		return a.overloaded()
+	}
 	if err != nil {
 		return a.strangerProblem(err)
 	}

@@ -87,3 +87,26 @@ func TestIDFromReadsEachElementOfAWebhook(t *testing.T) {
 	require.Equal(t, []int{1, 1}, s.fromGitHub("secret", mixed).counts()[1:])
 	require.Equal(t, []int{0, 2, 0}, s.fromGitHub("secret", mixed).counts())
 }
+
+func TestTheElementsOfAWebhookCountForTheLimitOfMemory(t *testing.T) {
+	s := newSurface(t, func(l *limits) { l.InFlightBytes = 4 << 20 })
+	s.putInbound(splitting(func(c *spec.Channel) { c.TypeFrom = "" }), spec.Inbound{Scheme: spec.SchemeGitHub}, "secret")
+	many := `{"alerts":[1` + strings.Repeat(",1", 9_999) + `]}` // 20 KB, but megabytes as events
+	other, _ := s.api.deps.Ingest.Webhooks.Enter("other")
+	require.True(t, other.Resize(1))
+	s.fromGitHub("secret", twoAlerts).ok(nil)
+	s.fromGitHub("secret", many).problem(429, "overloaded")
+	other.Leave()
+	require.Equal(t, 10_000, s.fromGitHub("secret", many).counts()[0], "the only request may exceed the limit")
+	_, reserved := s.api.deps.Ingest.Webhooks.Load()
+	require.Zero(t, reserved)
+}
+
+func TestTypeFromTakesPrecedenceOverTheTypeOfASchemeButNotOverASelector(t *testing.T) {
+	s := newSurface(t)
+	for _, selected := range []spec.Selector{{}, {Header: "X-GitHub-Event"}} {
+		s.putInbound(splitting(func(*spec.Channel) {}), spec.Inbound{Scheme: spec.SchemeGitHub, Type: selected}, "secret")
+		s.call("POST", inboundPath, twoAlerts, jsonType, "X-Hub-Signature-256: sha256="+hexMAC("secret", twoAlerts), "X-GitHub-Event: push").ok(nil)
+	}
+	require.Equal(t, []string{"firing", "resolved", "push", "push"}, s.stored(typeOf))
+}

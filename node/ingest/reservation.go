@@ -52,6 +52,9 @@ func (r *Reservation) Resize(size int64) bool {
 	return true
 }
 
+// Raise is Resize, but never lowers the reservation.
+func (r *Reservation) Raise(size int64) bool { return r.Resize(max(size, r.bytes)) }
+
 // Keep changes the reservation from the parser's buffers to the parsed events and the buffer that they keep alive. It
 // returns the bytes to charge to the caller's quota, and reports whether the events fit.
 func (r *Reservation) Keep(ctx context.Context, events []event.Event) (charged int64, ok bool) {

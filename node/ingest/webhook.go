@@ -53,7 +53,11 @@ func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 
 // AcceptWebhook verifies the signature of an inbound webhook, and commits its events, like Accept. ch is a result
 // of WebhookChannel. An invalid event becomes poison, because the sender would never correct it.
-func (s *Service) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request inbound.Request) (WebhookReceipt, error) {
+//
+// If the webhook becomes several events, it calls reserve with their size. It returns ErrNoRoom if that reports false.
+func (s *Service) AcceptWebhook(
+	ctx context.Context, ch fsm.ChannelInfo, request inbound.Request, reserve func(bytes int64) bool,
+) (WebhookReceipt, error) {
 	latest := func() (fsm.ChannelInfo, error) { return s.latestWebhookChannel(ctx, ch.Name) }
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (r WebhookReceipt, err error) {
 		if err := s.verify(ctx, ch, request); err != nil { // for each try, because a new spec may have new secrets
@@ -71,9 +75,28 @@ func (s *Service) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 			return r, nil
 		}
 		event.AddTrace(events, event.TraceOfHeader(request.Header))
+		if err := payForElements(ctx, events, reserve); err != nil {
+			return r, err
+		}
 		r.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so a stranger causes none
 		return r, err
 	})
+}
+
+// payForElements takes memory and a core for the events of a split body. Thousands of short elements cost far more than
+// the size of the body suggests.
+func payForElements(ctx context.Context, events []event.Event, reserve func(bytes int64) bool) error {
+	if len(events) == 1 {
+		return nil
+	}
+	size := bytesOf(events)
+	if !reserve(size) {
+		return ErrNoRoom
+	}
+	if err := cores.Spend(ctx, int(size)); err != nil {
+		return &Error{Busy, err}
+	}
+	return nil
 }
 
 // verify checks the signature. An unusable secret does not hinder the other one. But it may be the sender's, so a

@@ -54,7 +54,7 @@ func TestAWebhookCommitsOnlyIfASecretOfTheLatestSpecVerifiesIt(t *testing.T) {
 		old := bed.Put(fromGitHub("RIGHT"))
 		bed.Put(fromGitHub(c.secrets...))
 
-		receipt, err := s.AcceptWebhook(t.Context(), old, request)
+		receipt, err := s.AcceptWebhook(t.Context(), old, request, nil)
 		if c.want == 0 {
 			require.NoError(t, err, c.secrets)
 			require.EqualValues(t, 1, receipt.Poisoned, "the sender would never correct its type")

@@ -120,6 +120,9 @@ func finished(e event.Event, fault error, lim event.Limits) event.Event {
 // whole returns the message as one unchecked event, also if a selected value is missing.
 func (m Message) whole(newID func() string) (event.Event, error) {
 	in, usual := m.channel.Inbound, places[m.channel.Inbound.Scheme]
+	if m.channel.TypeFrom != "" { // it would have no effect, because most senders always have a type
+		usual.typ = nil
+	}
 	id, noID := m.id(usual.id)
 	typ, noType := m.attribute("type", in.Type, usual.typ)
 	source, noSource := m.attribute("source", in.Source, nil)
