@@ -86,6 +86,9 @@ func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
 		Consequence: "Their events were not stored.",
 		Remedy:      `Correct the sender or the channel. The nodes log the sender's address with the words "events refused".`,
 	}
+	if reasons["inbound"] > 0 {
+		f.Consequence += " Only a webhook that got 504 may have been stored."
+	}
 	if spec.ValidName(channel) {
 		f.Channel, f.Title = channel, channel+" has refused "+words.Count(total, "request")
 	}

@@ -54,3 +54,8 @@ func TestTheAlertAndTheFindingKnowTheSameReasons(t *testing.T) {
 		require.Regexp(t, "`"+reason+"`[^|]*\\| x \\|", read(t, "docs/reference/metrics.md"))
 	}
 }
+
+func TestTheFindingDoesNotCallAWebhookLostWhoseOutcomeIsUnknown(t *testing.T) {
+	require.Equal(t, "Their events were not stored.", refusedFinding("orders", map[string]uint64{"signature": 1}).Consequence)
+	require.Contains(t, refusedFinding("orders", map[string]uint64{"inbound": 1}).Consequence, "504 may have been stored")
+}
