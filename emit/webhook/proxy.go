@@ -51,6 +51,9 @@ func (p *Proxy) forHost(host string) *Proxy {
 		if network, err := netip.ParsePrefix(entry); err == nil {
 			return network.Contains(ip.Unmap())
 		}
+		if address, err := netip.ParseAddr(entry); err == nil {
+			return address.Unmap() == ip.Unmap()
+		}
 		name := strings.ToLower(strings.TrimPrefix(entry, "."))
 		return host == name || notIP != nil && strings.HasSuffix(host, "."+name)
 	}

@@ -200,3 +200,13 @@ func TestQ28OnlyTheListedDestinationsPassTheProxyBy(t *testing.T) {
 		require.NotContains(t, err.Error(), "hunter")
 	}
 }
+
+func TestNoProxyMatchesAnAddressInEverySpelling(t *testing.T) {
+	p, err := ParseProxy("http://proxy.example", []string{"2001:DB8:0::1", "10.0.0.1"})
+	require.NoError(t, err)
+	for _, host := range []string{"2001:db8::1", "2001:db8:0:0:0:0:0:1", "::ffff:10.0.0.1"} {
+		require.Nil(t, p.forHost(host), host)
+	}
+	require.NotNil(t, p.forHost("2001:db8::2"))
+	require.NotNil(t, p.forHost("a.10.0.0.1"))
+}
