@@ -96,6 +96,9 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 			w.Header().Add("WWW-Authenticate", `Basic realm="penstock"`)
 			detail += "; the token may also be the password of Basic auth"
 		}
+		if q.Header.Get("Authorization") != "" {
+			detail = "this node does not know the token; " + detail
+		}
 		if reason, ok := strings.CutPrefix(err.Error(), access.ErrUnknown.Error()+": "); ok {
 			detail = reason
 		}

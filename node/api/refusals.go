@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"maps"
 	"net/http"
 	"strings"
@@ -51,7 +52,8 @@ func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *ca
 	}
 	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != reasonChallenge {
 		a.deps.Logger.Info("events refused; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
-			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader))
+			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader),
+			"path", fmt.Sprintf("%.128s", q.URL.EscapedPath())) // it has the name of an unknown channel
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/access"
 )
 
@@ -56,9 +57,23 @@ func TestB51RefusalsAreCountedByChannelAndAStrangerAddsNoSeries(t *testing.T) {
 			"orders forbidden": 1, "orders unsupported-media-type": 1, "orders bad-request": 1, "orders signature": 1,
 		}, s.refused())
 		require.Equal(t, 1, strings.Count(log.String(), "channel=orders reason=bad-event status=400 actor=all remote=127.0.0.1"), log.String())
-		require.NotRegexp(t, "4111|challenge|none", log.String())
+		require.NotRegexp(t, "4111|challenge|channel=none", log.String())
 
 		s.call("DELETE", "/v1/channels/orders", "", all).ok(nil)
 		require.Equal(t, map[string]float64{" unauthorized": 3, "(unknown) no-such-channel": 3}, s.refused())
+	})
+}
+
+func TestTheLogNamesAMistypedChannelAndTheAnswerAnUnknownToken(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, tokens, _ := guarded(t)
+		var log strings.Builder
+		s.api.deps.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		s.call("POST", "/v1/channels/ordrs/events", batch("a"), batchType, "Authorization: Bearer "+tokens["all"]).problem(404, "no-such-channel")
+		require.Contains(t, log.String(), "path=/v1/channels/ordrs/events")
+
+		const unknown = "does not know the token"
+		require.Contains(t, s.call("POST", ordersPath, batch("a"), batchType, "Authorization: Bearer wrong").problem(401, "unauthorized").Detail, unknown)
+		require.NotContains(t, s.call("POST", ordersPath, batch("a"), batchType).problem(401, "unauthorized").Detail, unknown)
 	})
 }
