@@ -96,6 +96,9 @@ func SplitAddresses(list string) []string {
 }
 
 func baseURL(a string, secure bool) (string, error) {
+	if strings.Contains(a, "@") { // the error must not quote a password
+		return "", errors.New("client: an address has a user or a password: pass the token by itself")
+	}
 	raw := a
 	if !strings.Contains(a, "://") {
 		raw = "http://" + a

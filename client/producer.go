@@ -16,7 +16,7 @@ type ProducerOptions struct {
 	// RepeatFor is how long the producer repeats an event after a request with an unknown outcome. Keep it below the
 	// channel's dedup.window, or a repeat may be stored again. The default is 5 minutes.
 	RepeatFor time.Duration
-	// OnRetry, if set, is told why a request will be repeated. It must not block.
+	// OnRetry, if set, is told why a request will be repeated. The producer waits for it, so it must not block, send or close.
 	OnRetry func(error)
 }
 

@@ -150,6 +150,7 @@ func (s *sender) refuse(batch []*Future, size int, began time.Time, err error) (
 		s.fail(batch[*p.Ordinal], err)
 		return false
 	case p.Status == http.StatusTooManyRequests || p.Status == http.StatusInsufficientStorage:
+		s.events = half   // the whole request may never fit, for example into dedup.max_keys
 		s.route.rest(err) // to go elsewhere would evade a quota, and spread an overload
 	case p.Status == http.StatusRequestEntityTooLarge && len(batch) > 1:
 		s.bodyBytes = size / 2

@@ -1,7 +1,7 @@
 /** A CloudEvent for a Producer. docs/reference/events.md has the limits. */
 export interface Event {
   type: string;
-  /** Encoded as JSON, except that a Uint8Array is sent as binary data. */
+  /** Encoded as JSON, except that a Uint8Array is sent as binary data. NaN, a Map and the like fail the event. */
   data?: unknown;
   /** Identifies the event, together with the producer's source. The default is a random one. */
   id?: string;
@@ -70,7 +70,7 @@ export interface ProducerOptions {
    * or a repeat may be stored again. The default is 5 minutes.
    */
   repeatForMs?: number;
-  /** Is told why a request will be repeated. */
+  /** Is told why a request will be repeated. If it throws, the process gets a warning. */
   onRetry?: (reason: string) => void;
 }
 
@@ -105,7 +105,10 @@ export interface Delivery {
   mark: string;
   /** All attributes by their CloudEvents names. In binary mode, the signature covers only id and source. */
   attributes: Record<string, string>;
-  /** The parsed value if it is JSON, undefined if there is no data, and otherwise a Buffer. */
+  /**
+   * The parsed value if it is JSON, undefined if there is no data, and otherwise a Buffer. As with JSON.parse, integers
+   * above 2^53 lose digits. Unless the mode is binary, those of attributes do too.
+   */
   data: unknown;
 }
 

@@ -30,6 +30,8 @@ var rules = map[string]func(t *testing.T, language string){
 	"a repeat ends before the dedup window does":         stopsRepeating,
 	"an unavailable node is left at once":                failsOver,
 	"an overloaded node gets its pause":                  honoursRetryAfter,
+	"a request that never fits a limit shrinks":          shrinks,
+	"an interim answer is no refusal":                    awaitsFinalAnswer,
 	"a final refusal is not repeated":                    failsPromptly,
 	"an invalid event fails alone, at a linear cost":     isolates,
 	"a request that is too large is split in order":      splits,
@@ -93,8 +95,9 @@ func encodes(t *testing.T, language string) {
 	})
 	d.expect(d.enqueue(command{Unencodable: true}), notCommitted)
 	require.Contains(t, d.expect(d.enqueue(command{Extensions: map[string]string{"id": "x"}}), notCommitted).Error, "extension id")
-	d.enqueue(command{ID: "b", Bytes: []byte{0, 255}})
+	d.enqueue(command{ID: "b", Bytes: []byte{0, 255}, Extensions: map[string]string{"tracestate": ""}})
 	d.enqueue(command{ID: "c", Data: "text", ContentType: "text/plain"})
+	d.enqueue(command{ID: "d", Data: ""})
 	g.open()
 	d.expectRest(4, committed)
 	events := <-bodies
@@ -107,6 +110,7 @@ func encodes(t *testing.T, language string) {
 			"datacontenttype": "application/json", "data": map[string]any{"a": "<ü>"}},
 		{"id": "b", "datacontenttype": "application/octet-stream", "data_base64": "AP8="},
 		{"id": "c", "datacontenttype": "text/plain", "data": "text"},
+		{"id": "d", "datacontenttype": "application/json", "data": ""},
 	}
 	for _, e := range want {
 		e["specversion"], e["source"], e["type"] = "1.0", source, "t"
@@ -217,6 +221,32 @@ func honoursRetryAfter(t *testing.T, language string) {
 	require.GreaterOrEqual(t, calls[2].at.Sub(calls[1].at), 90*time.Millisecond, "the second pause is at least 100 ms")
 }
 
+// A channel with dedup.on_full: refuse answers like this to more new ids than its dedup.max_keys.
+func shrinks(t *testing.T, language string) {
+	d, s, g := gated(t, language, command{}, func(c *call) {
+		if len(c.ids) > 4 {
+			c.refuse(apitype.Problem{Status: 429, Type: apitype.KindOverloaded})
+			return
+		}
+		c.commit()
+	})
+	ids := d.enqueueMany("a", 8, command{})
+	g.open()
+	d.expectRest(0, committed)
+	s.requireStored(append([]string{"plug"}, ids...)...)
+}
+
+func awaitsFinalAnswer(t *testing.T, language string) {
+	s := newScripted(t, 1, func(c *call) {
+		if c.number == 0 {
+			c.WriteHeader(http.StatusProcessing)
+		}
+		c.commit()
+	})
+	d := open(t, language, command{Addresses: s.addresses})
+	d.expect(d.enqueue(command{}), committed)
+}
+
 func failsPromptly(t *testing.T, language string) {
 	statuses := []int{401, 403, 404, 307}
 	elsewhere := newScripted(t, 1, (*call).commit)
@@ -307,6 +337,11 @@ func checksAddresses(t *testing.T, language string) {
 	d := start(t, language)
 	for _, addresses := range [][]string{nil, {"host"}, {"ftp://host:1"}, {"http://host:1/path"}} {
 		require.Contains(t, d.do(command{Op: "open", Channel: "c", Addresses: addresses}).Error, "address", addresses)
+	}
+	for _, address := range []string{"http://me:hidden@host:1", "https://me:hidden@host/path"} {
+		refusal := d.do(command{Op: "open", Channel: "c", Addresses: []string{address}}).Error
+		require.Contains(t, refusal, "password")
+		require.NotContains(t, refusal, "hidden")
 	}
 	require.Empty(t, d.do(command{Op: "open", Channel: "c", Addresses: []string{"[::1]:80", "https://host", "http://host:1/"}}).Error)
 }

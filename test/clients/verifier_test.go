@@ -77,6 +77,8 @@ func readsEachMode(t *testing.T, d *driver) {
 		{event.DataBinary, "application/octet-stream", "\x00\xff", nil},
 		{event.DataBinary, "application/json", "[1]", []any{1.0}},
 		{event.DataBinary, "application/json", "{", nil},
+		{event.DataBinary, "application/json", "NaN", nil},
+		{event.DataBinary, "application/json", strings.Repeat("[", 20_000), nil},
 		{event.DataNone, "", "", nil},
 	} {
 		for _, subject := range []string{"Zürich 100% a+b", strings.Repeat("ü", 2000)} { // the second is too long for binary mode

@@ -16,6 +16,7 @@ from ._event import Problem
 from ._route import Address
 
 _CONNECT_TIMEOUT = 3.0
+_MAX_TIMEOUT = 2e6  # a socket takes no infinity
 _MAX_ANSWER = 16 << 20
 _PROBLEM_PREFIX = "urn:penstock:problem:"
 
@@ -47,7 +48,7 @@ class Connection:
                 raise ValueError("the token has a line break or another character that is not printable ASCII")
             self._headers["Authorization"] = f"Bearer {token}"
         self._tls = tls
-        self._timeout = timeout
+        self._timeout = min(timeout, _MAX_TIMEOUT)
         self._open: tuple[Address, http.client.HTTPConnection] | None = None
         self._busy: tuple[socket.socket, float] | None = None  # with the deadline of its request
         self._ended = False
@@ -64,6 +65,8 @@ class Connection:
             with contextlib.suppress(ConnectionError, ssl.SSLError):  # a 413 can come before the end of the upload
                 connection.request("POST", self._path, body, self._headers)
             with connection.getresponse() as response:
+                if response.status < 200:  # http.client skips only 100, and the real answer is still to come
+                    raise ValueError(f"the interim answer {response.status} is not supported")
                 text = response.read(_MAX_ANSWER)
                 if not response.isclosed():
                     self.close()

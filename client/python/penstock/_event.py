@@ -73,6 +73,7 @@ class UnknownOutcome(SendError):
     """The event may or may not be committed. Send it again with the same id."""
 
 
+_DATA = ("data", "data_base64")  # may be empty, unlike an attribute
 _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
 
@@ -101,4 +102,5 @@ def encode(event: Event, id: str, source: str) -> bytes:
         if name in fields:
             raise ValueError(f"extension {name}: the name belongs to a field of the event")
         fields[name] = value
-    return _to_json({name: value for name, value in fields.items() if value is not None}).encode()
+    given = {name: value for name, value in fields.items() if value is not None and (name in _DATA or value != "")}
+    return _to_json(given).encode()

@@ -1,6 +1,5 @@
 """The producer and its two threads. One makes the requests, and the other watches the deadlines."""
 
-import logging
 import math
 import os
 import ssl
@@ -13,7 +12,7 @@ from typing import Self
 
 from ._connection import Connection, Failure, Success
 from ._event import Event, NotCommitted, Receipt, encode
-from ._queue import Pending, Queue
+from ._queue import Pending, Queue, log
 from ._route import Route
 
 # The limits of one request. They are well below a node's defaults.
@@ -21,14 +20,13 @@ _REQUEST_EVENTS = 1000
 _REQUEST_BYTES = 1 << 20
 _TICK = 0.01
 
-_log = logging.getLogger("penstock")
-
 
 class Producer:
     """Sends the events of one source to one channel, in the order in which it took them. It is safe for all threads.
 
     Close it, or use it in a with statement: events that wait when the program ends are lost. The logger "penstock"
-    warns of each request that is repeated. docs/guides/sending.md has the rules. All times are seconds.
+    warns of each request that is repeated. A log handler that sends to the producer must filter that logger out, or
+    each can wait for the other. docs/guides/sending.md has the rules. All times are seconds.
 
     Args:
         addresses: the nodes or their load balancer, each as host:port or a URL. A string is split at commas.
@@ -62,11 +60,16 @@ class Producer:
         self._queue = Queue(max_events, max_bytes, repeat_for)
         # The bounds of the next request. client/sender.go gives the reasons for their changes.
         self._events, self._body_bytes = _REQUEST_EVENTS, _REQUEST_BYTES
-        threading.Thread(target=self._send_all, name="penstock sender", daemon=True).start()
-        threading.Thread(target=self._watch_deadlines, name="penstock deadlines", daemon=True).start()
+        self._threads = (
+            threading.Thread(target=self._send_all, name="penstock sender", daemon=True),
+            threading.Thread(target=self._watch_deadlines, name="penstock deadlines", daemon=True),
+        )
+        for thread in self._threads:
+            thread.start()
 
     def send(self, event: Event, timeout: float | None = None) -> Receipt:
         """Returns when the event is committed, or raises NotCommitted or UnknownOutcome."""
+        self._refuse_own_threads("send")
         return self.enqueue(event, timeout).result()
 
     def enqueue(self, event: Event, timeout: float | None = None) -> Future[Receipt]:
@@ -74,14 +77,15 @@ class Producer:
 
         timeout applies until the outcome. Without one, the producer tries for as long as the cluster is away or
         overloaded. The future can be cancelled until a request has held the event. Its callbacks run in the
-        producer's threads, so they must not block, send or close.
+        producer's threads, so they must not block. There, send and close raise a RuntimeError, and enqueue fails the
+        event if there is no room.
         """
-        pending = Pending(event.id or uuid.uuid4().hex, math.inf if timeout is None else time.monotonic() + timeout)
+        pending = Pending(uuid.uuid4().hex if event.id is None or event.id == "" else event.id, _deadline(timeout))
         try:
             if os.getpid() != self._process:
                 raise ValueError("a fork has no threads: create the producer in the process that uses it")
             pending.text = encode(event, pending.id, self._source)
-            self._queue.add(pending)
+            self._queue.add(pending, wait=threading.current_thread() not in self._threads)
         except NotCommitted as error:
             pending.future.set_exception(error)
         except (TypeError, ValueError, RecursionError) as error:
@@ -97,8 +101,9 @@ class Producer:
         """
         if os.getpid() != self._process:
             return  # the events and the connection are the parent's
+        self._refuse_own_threads("close")
         try:
-            left = self._queue.close(timeout)
+            left = self._queue.close(_deadline(timeout))
         finally:
             self._connection.interrupt(for_good=True)
         if left:
@@ -108,7 +113,14 @@ class Producer:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self.close(0 if kind is KeyboardInterrupt else None)
+        try:
+            self.close(0 if kind is KeyboardInterrupt else None)
+        except TimeoutError as error:  # it must not replace the KeyboardInterrupt
+            log.warning("%s", error)
+
+    def _refuse_own_threads(self, call: str) -> None:
+        if threading.current_thread() in self._threads:
+            raise RuntimeError(f"a callback cannot call {call}, because the producer would wait for itself")
 
     def _watch_deadlines(self) -> None:
         while self._queue.await_work():
@@ -130,7 +142,7 @@ class Producer:
             self._queue.release(batch, began if answer.unknown else math.inf)
             if self._refuse(batch, len(body), answer) and not self._queue.stopped.is_set():
                 self._queue.trouble = f"{address.host}:{address.port}: {answer.reason}"
-                _log.warning("a request will be repeated: %s", self._queue.trouble)
+                log.warning("a request will be repeated: %s", self._queue.trouble)
         self._connection.close()
 
     def _commit(self, batch: list[Pending], answer: Success) -> None:
@@ -156,6 +168,7 @@ class Producer:
             self._queue.fail(batch[failure.ordinal], failure.reason, problem)
             return False
         elif problem.status in (429, 507):
+            self._events = half
             self._route.rest(failure.retry_after)
         elif problem.status == 413 and len(batch) > 1:
             self._body_bytes = size // 2
@@ -167,3 +180,7 @@ class Producer:
                 self._queue.fail(event, failure.reason, problem)
             return False
         return True
+
+
+def _deadline(timeout: float | None) -> float:
+    return math.inf if timeout is None else time.monotonic() + timeout

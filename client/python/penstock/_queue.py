@@ -1,5 +1,6 @@
 """The events that have no outcome yet."""
 
+import logging
 import math
 import threading
 import time
@@ -12,6 +13,8 @@ from ._event import NotCommitted, Problem, Receipt, UnknownOutcome
 
 CLOSED = "the producer is closed"
 TIMED_OUT = "the timeout has passed"
+
+log = logging.getLogger("penstock")
 
 
 @dataclass(eq=False, slots=True)
@@ -49,27 +52,35 @@ class Queue:
         self.stopped = threading.Event()
         self.trouble = ""  # why the last request failed
 
-    def add(self, event: Pending) -> None:
-        """Waits for room, or raises NotCommitted."""
+    def add(self, event: Pending, *, wait: bool) -> None:
+        """Queues the event once there is room, or raises NotCommitted."""
         size = len(event.text)
         if size > self._max_bytes:
             raise _refused(event, f"the event has {size} bytes, and the producer's max_bytes is {self._max_bytes}")
+        if not wait:
+            return self._append(event, "the producer is full, and its own threads cannot wait for room")
         if not self._turn.acquire(timeout=_left(event.deadline)):
             raise _refused(event, self._with_trouble(TIMED_OUT))
         try:
             with self._lock:
                 self._room.wait_for(lambda: self._closed or self._fits(size), _left(event.deadline))
-                if self._closed:
-                    raise _refused(event, CLOSED)
-                if time.monotonic() >= event.deadline or not self._fits(size):
-                    raise _refused(event, self._with_trouble(TIMED_OUT))
-                self._events[event] = None
-                self._count += 1
-                self._bytes += size
-                self._first_deadline = min(self._first_deadline, event.deadline)
-                self._work.notify_all()
+                self._append(event, TIMED_OUT)
         finally:
             self._turn.release()
+
+    def _append(self, event: Pending, if_full: str) -> None:
+        with self._lock:
+            if self._closed:
+                raise _refused(event, CLOSED)
+            if time.monotonic() >= event.deadline:
+                raise _refused(event, self._with_trouble(TIMED_OUT))
+            if not self._fits(len(event.text)):
+                raise _refused(event, self._with_trouble(if_full))
+            self._events[event] = None
+            self._count += 1
+            self._bytes += len(event.text)
+            self._first_deadline = min(self._first_deadline, event.deadline)
+            self._work.notify_all()
 
     def await_work(self) -> bool:
         """Returns False once the queue has stopped."""
@@ -134,13 +145,15 @@ class Queue:
 
         self._finish(event, resolve)
 
-    def close(self, timeout: float | None) -> int:
+    def close(self, deadline: float) -> int:
         """Waits for all outcomes, and stops. Returns the number of events that it gave up."""
+        if self.stopped.is_set():  # the caller may be a callback that close has run
+            return 0
         try:
             with self._lock:
                 self._closed = True
                 self._room.notify_all()
-                self._room.wait_for(lambda: self._count == 0, timeout)
+                self._room.wait_for(lambda: self._count == 0, _left(deadline))
         finally:  # also after Ctrl-C
             with self._lock:
                 self.stopped.set()
@@ -157,12 +170,18 @@ class Queue:
                 return
             del self._events[event]
             wanted, size, event.text = event.start(), len(event.text), b""
-        if wanted:
-            resolve()
-        with self._lock:
-            self._count -= 1
-            self._bytes -= size
-            self._room.notify_all()
+        try:
+            if wanted:
+                resolve()
+        except BaseException:  # a future lets SystemExit and CancelledError through, which would end the thread
+            if threading.current_thread() is threading.main_thread():
+                raise
+            log.exception("a callback of event %s failed", event.id)
+        finally:
+            with self._lock:
+                self._count -= 1
+                self._bytes -= size
+                self._room.notify_all()
 
     def _fits(self, size: int) -> bool:
         return self._count < self._max_events and self._bytes + size <= self._max_bytes

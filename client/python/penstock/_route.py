@@ -25,6 +25,8 @@ class Address:
 
 
 def _parse(text: str, secure: bool) -> Address:
+    if "@" in text:  # the error must not quote a password
+        raise ValueError("an address has a user or a password: pass the token by itself")
     url = urlsplit(text if "://" in text else ("https://" if secure else "http://") + text)
     port = url.port or (443 if url.scheme == "https" else None)
     if url.scheme not in ("http", "https") or not url.hostname or not port or url.path.strip("/") or url.query:

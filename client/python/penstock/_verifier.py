@@ -9,7 +9,8 @@ import re
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from decimal import Decimal
+from typing import Any, NoReturn, Protocol
 from urllib.parse import unquote
 
 
@@ -55,11 +56,13 @@ class Verifier:
 
     def verify(self, headers: Headers, body: bytes) -> list[Delivery]:
         """Returns the events of a request, or raises Unverified. body must be the bytes as received."""
+        if not isinstance(body, bytes | bytearray | memoryview):
+            raise TypeError("body: want the bytes as received, not text or parsed JSON")
         lower = {name.lower(): value for name, value in headers.items()}
         try:
             self._check(lower, body)
-            return _deliveries(lower, body)
-        except (ValueError, TypeError, AttributeError) as error:  # unsigned headers can claim the wrong mode
+            return _deliveries(lower, bytes(body))
+        except (ValueError, TypeError, AttributeError, RecursionError) as error:  # headers can claim the wrong mode
             raise Unverified(f"webhook not verified: {error}") from error
 
     def _check(self, headers: dict[str, str], body: bytes) -> None:
@@ -88,9 +91,9 @@ def _key(secret: str) -> bytes:
 def _deliveries(headers: dict[str, str], body: bytes) -> list[Delivery]:
     """Tells a batch by the webhook-id, because the content type is not signed."""
     if not headers["webhook-id"].startswith("evt_"):
-        return [_structured(members) for members in json.loads(body)]
+        return [_structured(members) for members in _parse(body)]
     if headers.get("content-type", "").startswith("application/cloudevents"):
-        delivery = _structured(json.loads(body))
+        delivery = _structured(_parse(body))
     else:
         attributes = {name[3:]: unquote(value) for name, value in headers.items() if name.startswith("ce-")}
         if headers.get("content-type"):
@@ -119,9 +122,24 @@ def _delivery(attributes: dict[str, str], data: Any) -> Delivery:
 
 def _decode(data: bytes, attributes: dict[str, str]) -> Any:
     if _is_json(attributes.get("datacontenttype", "")):
-        with contextlib.suppress(ValueError):  # a producer may call any bytes JSON
-            return json.loads(data)
+        with contextlib.suppress(ValueError, RecursionError):  # a producer may call any bytes JSON
+            return _parse(data)
     return data or None
+
+
+def _parse(text: bytes) -> Any:
+    return json.loads(text, parse_int=_integer, parse_constant=_no_constant)
+
+
+def _integer(digits: str) -> int | Decimal:
+    try:
+        return int(digits)
+    except ValueError:  # int has a limit of digits, and one such event would fail its whole batch
+        return Decimal(digits)
+
+
+def _no_constant(name: str) -> NoReturn:
+    raise ValueError(f"{name} is not JSON")
 
 
 def _is_json(content_type: str) -> bool:

@@ -7,6 +7,7 @@ const https = require("node:https");
 const { messageOf } = require("./event.js");
 
 const CONNECT_TIMEOUT_MS = 3000;
+const MAX_TIMEOUT_MS = 2e9; // setTimeout turns a much longer one into 1 ms
 const MAX_ANSWER = 16 << 20;
 const PROBLEM_PREFIX = "urn:penstock:problem:";
 
@@ -36,7 +37,7 @@ class Connection {
     }
     this.#path = `/v1/channels/${encodeURIComponent(channel)}/events?detail=1`;
     this.#headers = { "content-type": "application/cloudevents-batch+json", ...(token && { authorization: `Bearer ${token}` }) };
-    this.#timeoutMs = timeoutMs;
+    this.#timeoutMs = Math.min(timeoutMs, MAX_TIMEOUT_MS);
     this.#secure = new https.Agent({ ...tls, keepAlive: true });
   }
 

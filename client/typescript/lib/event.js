@@ -2,6 +2,8 @@
 "use strict";
 /** @import { Event, Problem } from "../penstock" */
 
+const DATA = ["data", "data_base64"];
+
 class SendError extends Error {
   /** @param {string} message @param {string} id @param {Problem} [problem] */
   constructor(message, id, problem) {
@@ -35,13 +37,26 @@ function encode({ type, data, key, contentType, subject, schema, time, extension
     subject,
     dataschema: schema,
     time: time?.toISOString(),
-    datacontenttype: contentType ?? (data === undefined ? undefined : implied),
+    datacontenttype: contentType || (data === undefined ? undefined : implied),
     data: binary ? undefined : data,
     data_base64: binary ? Buffer.from(data).toString("base64") : undefined,
   };
   const taken = Object.keys(extensions).find((name) => Object.hasOwn(fields, name));
   if (taken) throw new TypeError(`extension ${taken}: the name belongs to a field of the event`);
-  return JSON.stringify(Object.assign(fields, extensions));
+  // Data may be empty, unlike an attribute.
+  const given = Object.entries({ ...fields, ...extensions }).filter(([name, value]) => value !== "" || DATA.includes(name));
+  return JSON.stringify(Object.fromEntries(given), refuseLoss);
+}
+
+/**
+ * JSON.stringify would turn NaN into null, and a Map, a Set, a Promise or an ArrayBuffer into {}.
+ * @param {string} name @param {any} value
+ */
+function refuseLoss(name, value) {
+  if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${name}: JSON has no ${value}`);
+  const kind = typeof value === "object" && value?.[Symbol.toStringTag];
+  if (kind && Object.keys(value).length === 0) throw new TypeError(`${name}: JSON has no ${kind}`);
+  return value;
 }
 
 /** @param {unknown} error */

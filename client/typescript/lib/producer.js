@@ -50,7 +50,8 @@ class Producer {
 
   /** @param {Event} event @param {WaitOptions} [options] */
   async enqueue(event, { signal } = {}) {
-    const pending = new Pending(event.id || randomUUID(), signal);
+    const id = event.id ?? "";
+    const pending = new Pending(id === "" ? randomUUID() : id, signal);
     pending.receipt.catch(() => {}); // the caller may await it much later
     const admitted = new Promise((resolve) => (pending.admit = () => resolve(undefined)));
     try {
@@ -114,12 +115,21 @@ class Producer {
       event.sending = false;
       if ("unknown" in answer && answer.unknown) event.doubted = Math.min(event.doubted, began);
     }
-    queueMicrotask(() => this.#proceed()); // also if onRetry throws
     if ("results" in answer) {
       this.#commit(batch, answer);
     } else if (this.#refuse(batch, size, answer) && this.#queue.size > 0) {
       this.#queue.trouble = `${origin}: ${answer.reason}`;
-      this.#onRetry?.(this.#queue.trouble);
+      void this.#tellRetry(this.#queue.trouble);
+    }
+    this.#proceed();
+  }
+
+  /** An error of the callback must not end the program, which would lose the events. @param {string} reason */
+  async #tellRetry(reason) {
+    try {
+      await this.#onRetry?.(reason);
+    } catch (error) {
+      process.emitWarning(`penstock: onRetry failed: ${messageOf(error)}`);
     }
   }
 
@@ -150,6 +160,7 @@ class Producer {
       this.#queue.fail(batch[ordinal], reason, problem);
       return false;
     } else if (problem.status === 429 || problem.status === 507) {
+      this.#events = half;
       this.#route.rest(retryAfterMs);
     } else if (problem.status === 413 && batch.length > 1) {
       this.#bodyBytes = size >> 1;

@@ -15,6 +15,8 @@ class Address {
 
   /** @param {string} text @param {boolean} secure */
   constructor(text, secure) {
+    // The error must not quote a password.
+    if (text.includes("@")) throw new TypeError("an address has a user or a password: pass the token by itself");
     const full = text.includes("://") ? text : (secure ? "https://" : "http://") + text;
     if (!/^(http:\/\/[^/?#]+:\d+|https:\/\/[^/?#]+)\/?$/.test(full)) {
       throw new TypeError(`address "${text}": want host:port or http(s)://host:port`);

@@ -25,7 +25,7 @@ function waitOptions(c) {
 /** @param {Fields} c */
 async function enqueue(c) {
   const { n, id, type, key, subject, schema, extensions } = c;
-  const data = c.bytes ? Buffer.from(c.bytes, "base64") : c.pad ? "x".repeat(c.pad) : c.unencodable ? 1n : c.data;
+  const data = c.bytes ? Buffer.from(c.bytes, "base64") : c.pad ? "x".repeat(c.pad) : c.unencodable ? NaN : c.data;
   const event = { id, type, key, subject, schema, extensions, data, contentType: c.content_type, time: c.time && new Date(c.time) };
   const { receipt } = await producer.enqueue(event, waitOptions(c));
   receipt.then(
