@@ -120,7 +120,7 @@ func Gone(err error) (first uint64, ok bool) {
 	return 0, false
 }
 
-// readProblem converts a non-2xx response to an error. A proxy's 5xx for a write is an unknown outcome.
+// readProblem converts a non-2xx response to an error. A proxy's 5xx or 408 for a write is an unknown outcome.
 func readProblem(resp *http.Response, write bool) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	p := &Problem{}
@@ -132,7 +132,7 @@ func readProblem(resp *http.Response, write bool) error {
 	}
 	p.Status = resp.StatusCode
 	p.RetryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
-	if write && !p.typed && p.Status >= 500 {
+	if write && !p.typed && (p.Status >= 500 || p.Status == http.StatusRequestTimeout) {
 		return &UnknownError{Err: p}
 	}
 	return p

@@ -43,6 +43,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"time"
 
 	%q
 )

@@ -130,6 +130,7 @@ var lostAnswers = []func(*call){
 	func(c *call) {
 		c.refuse(apitype.Problem{Status: 500, Type: apitype.KindInternal, Committed: "unknown"})
 	},
+	func(c *call) { c.page(408) },
 	func(c *call) { c.page(502) },
 	func(c *call) { c.page(503) },
 	func(c *call) { c.page(200) },

@@ -132,7 +132,7 @@ def _refusal(response: http.client.HTTPResponse, text: bytes) -> Failure:
         unknown = fields.get("committed") == "unknown" or problem.kind == "unknown-outcome"
     else:
         problem = Problem(response.status, "", text[:200].decode(errors="replace").strip().partition("\n")[0])
-        unknown = response.status >= 500  # a proxy does not know what the node did
+        unknown = response.status >= 500 or response.status == 408  # a proxy does not know what the node did
     reason = f"{problem.status} {problem.kind or response.reason}: {problem.detail}"
     return Failure(reason, unknown, problem, fields.get("ordinal"), _seconds(response.getheader("Retry-After", "")))
 

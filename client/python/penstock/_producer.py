@@ -53,6 +53,8 @@ class Producer:
     ) -> None:
         if min(max_events, max_bytes, request_timeout, repeat_for) <= 0:
             raise ValueError("max_events, max_bytes, request_timeout and repeat_for must be positive")
+        if not isinstance(tls, ssl.SSLContext | None):
+            raise TypeError("tls: want an ssl.SSLContext, such as ssl.create_default_context(cafile=PATH)")
         self._source = source
         self._process = os.getpid()
         self._route = Route(addresses, secure=tls is not None)

@@ -122,7 +122,7 @@ function refusal({ headers, statusMessage }, status, text) {
   const fields = parse(text);
   if (typeof fields?.type !== "string" || !fields.type.startsWith(PROBLEM_PREFIX)) {
     const problem = { status, kind: "", detail: text.slice(0, 200).trim().split("\n")[0] };
-    const unknown = status >= 500; // a proxy does not know what the node did
+    const unknown = status >= 500 || status === 408; // a proxy does not know what the node did
     return { reason: `${status} ${statusMessage}: ${problem.detail}`, unknown, problem, retryAfterMs };
   }
   const problem = { status, kind: fields.type.slice(PROBLEM_PREFIX.length), detail: fields.detail ?? "" };

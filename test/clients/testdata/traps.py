@@ -38,6 +38,9 @@ def in_callback(p, call):
 
 
 class Traps(unittest.TestCase):
+    def test_a_path_in_place_of_a_tls_context_fails_at_once(self):
+        self.assertRaises(TypeError, producer, tls="ca.pem")
+
     def test_ctrl_c_stays_a_keyboard_interrupt_and_ends_the_events(self):
         with self.assertLogs("penstock"), self.assertRaises(KeyboardInterrupt), producer() as p:
             future = p.enqueue(Event("t", id="held-1"))
