@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -76,6 +77,10 @@ func (n *tlsNode) addr() string { return n.listener.Addr().String() }
 // connect returns once both sides have registered the connection.
 func (n *tlsNode) connect(to *tlsNode, kind Kind) (net.Conn, error) {
 	conn, err := n.Dial(n.t.Context(), to.addr(), Header{Kind: kind, From: n.id, To: to.id})
+	if late, ok := errors.AsType[*net.OpError](err); ok && late.Op == "dial" && late.Timeout() {
+		// The kernel answers a dial, not the node. A busy machine can miss DialTimeout, and a member then dials again.
+		conn, err = n.Dial(n.t.Context(), to.addr(), Header{Kind: kind, From: n.id, To: to.id})
+	}
 	if err != nil {
 		return nil, err
 	}
