@@ -15,6 +15,15 @@ func Tolerance(d time.Duration) time.Duration { return max(d/100, time.Second) }
 // Forgotten returns the time after which an id must be forgotten. Ids expire in steps of 1/16 of the window.
 func Forgotten(window time.Duration) time.Duration { return window + window/16 + Tolerance(window) }
 
+// behind returns how far the cluster's time may fall behind, beyond the tolerance. A standby takes it from a heartbeat,
+// which is as old as one PUT and one GET of a slow bucket (DESIGN 4.15). Nothing may make it run ahead.
+func behind(in Input) time.Duration {
+	if in.Expect.Bucket {
+		return 8 * time.Second
+	}
+	return 0
+}
+
 // untimed is why the checks of time have nothing to say in most runs.
 const untimed = "no window and no budget ends during such a run"
 
@@ -45,12 +54,12 @@ func checkWindows(in Input, f *facts) *Result {
 	}
 	byID := repeats(f)
 	for _, id := range sortedKeys(byID) {
-		checkWindow(r, time.Duration(in.Expect.WindowNanos), id, byID[id])
+		checkWindow(r, time.Duration(in.Expect.WindowNanos), behind(in), id, byID[id])
 	}
 	return r.compared(int(r.Numbers["duplicates just before the end"]), false, "")
 }
 
-func checkWindow(r *Result, window time.Duration, id string, answers []pair) {
+func checkWindow(r *Result, window, behind time.Duration, id string, answers []pair) {
 	var first *pair // the event that the id stands for now
 	unclear, underWay := false, false
 	for _, p := range answers {
@@ -81,7 +90,7 @@ func checkWindow(r *Result, window time.Duration, id string, answers []pair) {
 			unclear = true // that request was taken after the window
 		case !isNew && ack.DuplicateOf != was:
 			r.fail("%s was taken at %s, and its repeat is called a duplicate of %s", id, was, ack.DuplicateOf)
-		case !isNew && shortest >= Forgotten(window):
+		case !isNew && shortest >= Forgotten(window)+behind:
 			r.fail("still known: %s was taken at %s, and %v later it is a duplicate; its window is %v (%v to %v of the run)",
 				id, was, shortest.Round(time.Millisecond), window, round(first.invoke.T), round(p.complete.T))
 		case !isNew && longest > window-2*Tolerance(window) && longest <= window-Tolerance(window):
@@ -122,7 +131,7 @@ func checkClusterTime(in Input, f *facts) *Result {
 		passed := time.Duration(b.stamp - a.stamp)
 		least, most := time.Duration(b.from-a.to), time.Duration(b.to-a.from)
 		bound := Tolerance(most)
-		off := max(passed-most, least-passed, 0)
+		off := max(passed-most, least-passed-behind(in), 0)
 		r.Numbers["most off, ms"] = max(r.Numbers["most off, ms"], off.Milliseconds())
 		if off > bound {
 			r.fail("the cluster's time went on by %v from entry %d to %d, while %v passed (%v to %v of the run)",

@@ -267,3 +267,14 @@ func shows(t *testing.T, r *Result, says string) {
 	require.Equal(t, Fail, r.Status)
 	require.Contains(t, r.Violations[0], says)
 }
+
+func TestWithABucketTheClusterTimeMayFallBehindButNotRunAhead(t *testing.T) {
+	for shift, says := range map[time.Duration]string{-3 * time.Second: "", 3 * time.Second: "went on by 33s", -12 * time.Second: "went on by 18s"} {
+		in := newTimed()
+		in.Expect.Bucket = true
+		in.sent(0, "a", history.OK, at(5))
+		in.sent(30*time.Second, "b", history.OK, at(6))
+		in.entries[1].Stamp += int64(shift)
+		shows(t, in.judge(checkClusterTime), says)
+	}
+}
