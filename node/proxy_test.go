@@ -11,7 +11,7 @@ import (
 )
 
 func TestQ28ANodeSaysWhetherItUsesTheProxyAndNeverShowsItsPassword(t *testing.T) {
-	const address = "http://user:hunter2@proxy.example:3128"
+	const address = "http://user:hunter2@egress.example:3128"
 	t.Setenv("HTTPS_PROXY", address)
 	with := func(proxy string) (*Node, string) {
 		var out bytes.Buffer
@@ -32,7 +32,7 @@ func TestQ28ANodeSaysWhetherItUsesTheProxyAndNeverShowsItsPassword(t *testing.T)
 	require.Contains(t, said, "set emitters.proxy to ${env:HTTPS_PROXY}")
 
 	n, said = with("${env:HTTPS_PROXY}")
-	require.Contains(t, said, "proxy=proxy.example:3128")
+	require.Contains(t, said, "proxy=egress.example:3128")
 	require.Contains(t, n.cfg.SecretPolicy().Reserved, "${env:HTTPS_PROXY}", "a channel could send the password away")
 
 	_, said = with(address)

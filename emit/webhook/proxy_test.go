@@ -185,9 +185,9 @@ func TestQ28WithDenyPrivateTheProxyIsAskedOnlyForCheckedAddresses(t *testing.T) 
 }
 
 func TestQ28OnlyTheListedDestinationsPassTheProxyBy(t *testing.T) {
-	p, err := ParseProxy("https://proxy.example", []string{"Internal.example", ".corp", "10.0.0.0/8", "::1", "0.1"})
+	p, err := ParseProxy("https://egress.example", []string{"Internal.example", ".corp", "10.0.0.0/8", "::1", "0.1"})
 	require.NoError(t, err)
-	require.Equal(t, "proxy.example:443", p.Address())
+	require.Equal(t, "egress.example:443", p.Address())
 	for host, direct := range map[string]bool{
 		"internal.example": true, "a.INTERNAL.example.": true, "x.corp": true, "10.1.2.3": true, "::1": true,
 		"notinternal.example": false, "internal.example.com": false, "11.0.0.1": false, "localhost": false,
@@ -202,7 +202,7 @@ func TestQ28OnlyTheListedDestinationsPassTheProxyBy(t *testing.T) {
 }
 
 func TestNoProxyMatchesAnAddressInEverySpelling(t *testing.T) {
-	p, err := ParseProxy("http://proxy.example", []string{"2001:DB8:0::1", "10.0.0.1"})
+	p, err := ParseProxy("http://egress.example", []string{"2001:DB8:0::1", "10.0.0.1"})
 	require.NoError(t, err)
 	for _, host := range []string{"2001:db8::1", "2001:db8:0:0:0:0:0:1", "::ffff:10.0.0.1"} {
 		require.Nil(t, p.forHost(host), host)

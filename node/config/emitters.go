@@ -17,7 +17,7 @@ type Emitters struct {
 	SecretEnv   []string `yaml:"secret_env" reload:"true" sample:"PENSTOCK_SECRET_*" doc:"variables that channels may use as secrets; a final * matches any ending"`
 	FileDirs    []string `yaml:"file_dirs" sample:"# /srv/archive" doc:"directories below which file emitters may write, besides the data directory; empty allows all"`
 	DenyPrivate bool     `yaml:"deny_private" doc:"webhooks may connect to public internet addresses only, regardless of their spec"`
-	Proxy       string   `yaml:"proxy" sample:"# http://proxy.example:3128" doc:"HTTP proxy for webhooks; with a password, a reference to the whole URL"`
+	Proxy       string   `yaml:"proxy" sample:"# http://egress.example:3128" doc:"HTTP proxy for webhooks; with a password, a reference to the whole URL"`
 	NoProxy     []string `yaml:"no_proxy" sample:"# internal.example" doc:"domains, addresses and networks that webhooks reach without the proxy"`
 }
 

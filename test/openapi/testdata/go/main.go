@@ -1,3 +1,4 @@
+// Command story uses a client that oapi-codegen has generated. ../../generated_test.go adds that client and runs it.
 package main
 
 import (
