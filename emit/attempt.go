@@ -137,6 +137,9 @@ func (r *runner) onAttempt(d attemptDone) {
 		r.memory.load(bs, d.deliveries)
 		r.onBacklog(bs, d.cause)
 	case d.sent.Fate == target.Withheld:
+		if r.deps.Lease.Valid() { // the epoch has ended, so nothing else keeps the loop from spinning
+			bs.due = now.Add(leasePoll)
+		}
 		r.putBack(bs, now)
 	default:
 		r.memory.load(bs, d.deliveries)

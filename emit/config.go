@@ -24,6 +24,8 @@ type Config struct {
 	// Node and Epoch identify the owner in dead-letter records and logs.
 	Node  string
 	Epoch uint64
+	// Moved, if set, reports whether Epoch has ended in this node's state. No attempt begins after that.
+	Moved func() bool
 
 	// Window returns how many deliveries Run may read beyond the oldest unresolved one. The result never
 	// shrinks. Default: no limit.
@@ -80,8 +82,18 @@ func NewTarget(cfg Config, s Sink, lease Lease, m *Metrics) *target.Target {
 	if m != nil {
 		c.Metrics = m.attempts
 	}
-	return target.New(s, lease, c)
+	return target.New(s, epochLease{lease, cfg.Moved}, c)
 }
+
+// epochLease is the right to send in one epoch. The node's lease is not enough, because it can return after the
+// emitter has moved.
+type epochLease struct {
+	node  Lease
+	moved func() bool
+}
+
+// Valid asks for the lease first, because a lease returns only after the node has applied every move.
+func (l epochLease) Valid() bool { return l.node.Valid() && (l.moved == nil || !l.moved()) }
 
 func (c Config) withDefaults() Config {
 	if c.Window == nil {

@@ -26,7 +26,7 @@ type Config struct {
 	Channel func() spec.Channel
 	// SettledBelow returns the lowest sequence number that is pending, dead or poison.
 	SettledBelow func() uint64
-	// MaySend reports whether this node has its lease, and the emitter is not paused.
+	// MaySend reports whether this node has its lease, and the emitter has neither moved nor been paused.
 	MaySend func() bool
 }
 

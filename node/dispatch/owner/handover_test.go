@@ -484,3 +484,26 @@ func TestANodeThatIsVacatedGetsNothingMeanwhile(t *testing.T) {
 func moveOf(e fsm.EmitterInfo, node string) command.Assignment {
 	return command.Assignment{EmitterRef: e.EmitterRef, Node: node, IfEpoch: e.Epoch}
 }
+
+// The node's lease covers all its emitters. It says nothing about an emitter that has moved meanwhile.
+func TestAFormerOwnerDoesNotSendWhatItAnnouncedInItsEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := pairOf(t, time.Millisecond, nil)
+		c := orders(stdout("out"))
+		c.Semantics = spec.AtMostOnce
+		p.Put(c)
+		waitIdle()
+		p.AfterPropose = func([]byte) error { // the answer to the announcement comes late
+			time.Sleep(time.Second)
+			return nil
+		}
+		p.Send("orders", "late")
+		waitIdle()
+		p.Own(p.emitter(), "n2")
+		time.Sleep(time.Minute)
+		p.stop["n1"]()
+		p.stop["n2"]()
+		require.Zero(t, p.emitter().Pending, "the new owner counts the event as lost")
+		require.Empty(t, p.r.by)
+	})
+}

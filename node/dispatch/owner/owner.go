@@ -203,11 +203,16 @@ var errMoved = errors.New("the emitter has another owner")
 
 // stopCause returns the cause for cancelling a single runner. A current epoch gets the longer grace period.
 func (r *Runners) stopCause(info fsm.Ownership) error {
-	now, ok := r.deps.Machine.Ownership(info.Ref)
-	if !ok || now.Epoch != info.Epoch {
+	if moved(r.deps.Machine, info.Ref, info.Epoch) {
 		return errMoved
 	}
 	return emit.ErrHandover
+}
+
+// moved reports whether the epoch of an emitter or a source has ended.
+func moved(m *fsm.Machine, ref delivery.EmitterRef, epoch uint64) bool {
+	now, ok := m.Ownership(ref)
+	return !ok || now.Epoch != epoch
 }
 
 // nameInUse reports whether an emitter has this name. A recreated one shares the metric labels.
@@ -357,6 +362,7 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 		Channel: info.Channel, EmitterRef: info.EmitterRef, Epoch: info.Epoch,
 		Emitter: info.Spec, Semantics: info.Semantics, Order: info.Order, OnKeyFailure: info.OnKeyFailure,
 		Node: deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
+		Moved:    func() bool { return moved(deps.Machine, info.EmitterRef, info.Epoch) },
 		Window:   deps.Machine.Window,
 		Resolved: func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
 		Pending:  func() uint64 { return pending(deps.Machine, info) },

@@ -8,7 +8,6 @@ import (
 	"penstock/emit"
 	"penstock/emit/pluginsink"
 	"penstock/fsm"
-	"penstock/internal/delivery"
 	"penstock/internal/pluginhost"
 	"penstock/internal/spec"
 	"penstock/plugin"
@@ -36,7 +35,7 @@ func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error)
 		name += ".from." + info.Emitter
 	}
 	return pluginsink.New(s.Host, pluginsink.Config{
-		Emitter: e, Scan: s.Scan, MaySend: func() bool { return s.maySend(sender.EmitterRef) },
+		Emitter: e, Scan: s.Scan, MaySend: func() bool { return s.maySend(sender) },
 		Instance: &plugin.Instance{
 			Role: plugin.RoleSink, ClusterId: hex.EncodeToString(history[:]), Channel: info.Channel, Name: name,
 			Generation: sender.EmitterIndex, Epoch: sender.Epoch,
@@ -53,7 +52,10 @@ func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error)
 
 // maySend is asked after an attempt has waited for its plugin. A pause does not stop an at-most-once attempt, because
 // that is announced, and its events would be lost.
-func (s PluginSinks) maySend(ref delivery.EmitterRef) bool {
-	now, _ := s.Machine.Emitter(ref)
-	return s.Lease.Valid() && (!now.Paused || now.Semantics == spec.AtMostOnce)
+func (s PluginSinks) maySend(sender emit.Sender) bool {
+	if !s.Lease.Valid() || moved(s.Machine, sender.EmitterRef, sender.Epoch) {
+		return false
+	}
+	now, _ := s.Machine.Emitter(sender.EmitterRef)
+	return !now.Paused || now.Semantics == spec.AtMostOnce
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
@@ -16,8 +17,16 @@ func TestAPauseStopsAnAttemptThatWaitsForItsPluginUnlessThatLosesEvents(t *testi
 		c.Semantics = semantics
 		b.Put(c)
 		sinks, e := PluginSinks{Machine: b.Machine, Lease: depsOf(b).Lease}, owned(b)
-		require.True(t, sinks.maySend(e.EmitterRef))
+		require.True(t, sinks.maySend(emit.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}))
 		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
-		require.Equal(t, goesOn, sinks.maySend(e.EmitterRef), semantics)
+		require.Equal(t, goesOn, sinks.maySend(emit.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}), semantics)
 	}
+}
+
+func TestAMoveStopsAnAttemptThatWaitsForItsPlugin(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(orders(stdout("out")))
+	sinks, e := PluginSinks{Machine: b.Machine, Lease: depsOf(b).Lease}, owned(b)
+	b.Own(e, "n2")
+	require.False(t, sinks.maySend(emit.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}))
 }
