@@ -28,7 +28,7 @@ type options struct {
 // comparisons are the values of -parts. Each returns its tables as Markdown.
 var comparisons = map[string]func(context.Context, options) (string, error){
 	"ingest": compareIngest, "emit": compareEmit, "outbox": compareOutbox, "tls": compareTLS, "builds": compareBuilds,
-	"filters": compareFilters, "traces": compareTraces,
+	"single": compareSingle, "slow": compareSlow, "filters": compareFilters, "traces": compareTraces,
 	"connectors": compareConnectors, "distant": compareDistant,
 }
 
@@ -47,13 +47,13 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.StringVar(&o.old, "old", "", "an older penstock, with its penstock-connect beside it, for the parts builds, connectors and traces")
+	flag.StringVar(&o.old, "old", "", "an older penstock, with its penstock-connect beside it, for the parts single, slow, builds, connectors and traces")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
-	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit, filters, outbox and connectors")
+	flag.IntVar(&o.rounds, "rounds", 5, "repetitions in the parts single, slow, ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, traces, connectors, distant, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: single, slow, ingest, emit, filters, outbox, tls, traces, connectors, distant, builds")
 	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
-	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
+	flag.StringVar(&o.only, "only", "", "in the parts single, slow and ingest, measure only systems whose name contains this text")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)

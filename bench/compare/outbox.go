@@ -12,7 +12,6 @@ import (
 	"github.com/google/uuid"
 
 	"penstock/client"
-	"penstock/client/apitype"
 )
 
 // traffic is one load of the part outbox.
@@ -24,11 +23,11 @@ type traffic struct {
 	claims    []int // the worker's batch sizes to try
 }
 
-var traffics = []traffic{
-	{name: "single events, 500/s", producers: 32, batch: 1, perSecond: 500, claims: []int{1, 10, 100}},
-	{name: "single events, flat out", producers: 32, batch: 1, claims: []int{10, 30, 100, 1000}},
-	{name: "batches of 100, flat out", producers: 8, batch: 100, claims: []int{100, 300, 1000, 3000}},
-}
+var (
+	steady   = traffic{name: "single events, 500/s", producers: 32, batch: 1, perSecond: 500, claims: []int{1, 10, 100}}
+	flatOut  = traffic{name: "single events, flat out", producers: 32, batch: 1, claims: []int{10, 30, 100, 1000}}
+	traffics = []traffic{steady, flatOut, {name: "batches of 100, flat out", producers: 8, batch: 100, claims: []int{100, 300, 1000, 3000}}}
+)
 
 // better reports whether a is the better result: the lower p99 at a fixed rate, and otherwise the higher rate.
 func (t traffic) better(a, b trip) bool {
@@ -99,41 +98,36 @@ func (r outboxRun) addRow(ctx context.Context, name string, t traffic, path rout
 }
 
 func (r outboxRun) penstock(ctx context.Context, p *penstock) error {
-	c, err := p.leaderClient(ctx)
+	leader, _, err := p.roles(ctx)
+	if err != nil {
+		return err
+	}
+	c, err := clientOf(leader)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for i, t := range traffics {
-		channel := fmt.Sprint("outbox", i)
-		err := putChannel(ctx, c, channel, fmt.Sprintf(`{"semantics":"at-least-once","order":"none","source":%q,"type":%q,
-			"emitters":[{"name":"e","kind":"webhook","concurrency":%d,"batch":{"events":%d},"webhook":{"url":%q}}]}`,
-			outboxSource, outboxType, webhooksInFlight, t.batch, r.destination.server.URL))
+		path, err := r.routeThrough(ctx, p, c, fmt.Sprint("outbox", i), t.batch)
 		if err != nil {
 			return err
 		}
-		send := func(ctx context.Context, events [][]byte) error {
-			_, err := c.Send(ctx, channel, bytes.Join(events, []byte("\n")), "application/x-ndjson", client.SendOptions{IdempotencyKey: uuid.NewString()})
-			return err
-		}
-		if err := r.addRow(ctx, "Penstock, 3 nodes", t, route{send, p.processes()}); err != nil {
+		if err := r.addRow(ctx, "Penstock, 3 nodes", t, path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *penstock) leaderClient(ctx context.Context) (*client.Client, error) {
-	var status apitype.Cluster
-	if err := p.verb(ctx, &status, "cluster", "status"); err != nil {
-		return nil, err
+// routeThrough creates a channel that delivers to the destination, unless it exists.
+func (r outboxRun) routeThrough(ctx context.Context, p *penstock, c *client.Client, channel string, batch int) (route, error) {
+	send := func(ctx context.Context, events [][]byte) error {
+		_, err := c.Send(ctx, channel, bytes.Join(events, []byte("\n")), "application/x-ndjson", client.SendOptions{IdempotencyKey: uuid.NewString()})
+		return err
 	}
-	for _, m := range status.Members {
-		if m.Leader {
-			return client.New(client.Config{Addresses: []string{m.HTTP}})
-		}
-	}
-	return nil, fmt.Errorf("no leader among %d members", len(status.Members))
+	return route{send, p.processes()}, putChannel(ctx, c, channel, fmt.Sprintf(`{"semantics":"at-least-once","order":"none","source":%q,"type":%q,
+		"emitters":[{"name":"e","kind":"webhook","concurrency":%d,"batch":{"events":%d},"webhook":{"url":%q}}]}`,
+		outboxSource, outboxType, webhooksInFlight, batch, r.destination.server.URL))
 }
 
 func (r outboxRun) postgres(ctx context.Context) error {

@@ -5,23 +5,28 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
 	"time"
 
 	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/load"
 )
 
 // penstock is the system under test, as a user runs it: defaults, dedup on.
 type penstock struct {
-	binary string
-	tlsDir string   // certificates from "penstock tls init"; empty for no TLS
-	env    []string // further variables of the nodes
-	http   []string
-	nodes  []*launch.Process
+	binary   string
+	tlsDir   string   // certificates from "penstock tls init"; empty for no TLS
+	env      []string // further variables of the nodes
+	handicap handicap
+
+	proxies []net.Listener
+	http    []string
+	nodes   []*launch.Process
 }
 
 func (p *penstock) name() string { return "Penstock" }
@@ -46,10 +51,21 @@ func (p *penstock) start(dir string) error {
 	if err != nil {
 		return err
 	}
+	server, err := p.handicap.wrap(dir, p.binary)
+	if err != nil {
+		return err
+	}
 	p.http = nil
 	for _, n := range nodes {
 		n.Env = p.env
-		started, err := n.Start(p.binary)
+		if p.handicap.roundTrip > 0 {
+			proxy, err := delayTo(n.Raft, p.handicap.roundTrip)
+			if err != nil {
+				return err
+			}
+			p.proxies, n.Raft = append(p.proxies, proxy), proxy.Addr().String()
+		}
+		started, err := n.Start(server, "--advertise", n.Raft)
 		if err != nil {
 			return err
 		}
@@ -76,17 +92,37 @@ func (p *penstock) stop() {
 	for _, n := range p.nodes {
 		n.Kill()
 	}
-	p.nodes = nil
+	for _, proxy := range p.proxies {
+		proxy.Close()
+	}
+	p.nodes, p.proxies = nil, nil
 }
 
+// The modes of a row. Without one, the load generator sends to the leader.
+const (
+	throughFollower = "through a follower"
+	byProducer      = "by the producer"
+)
+
 func (p *penstock) load(ctx context.Context, r row, d time.Duration) (sent, error) {
+	if r.mode == byProducer {
+		return p.produce(ctx, r, d)
+	}
 	return p.ingest(ctx, r, d, "bench")
 }
 
 // ingest runs the load generator as a process of its own.
 func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel string) (sent, error) {
+	to := "--to=leader"
+	if r.mode == throughFollower {
+		_, follower, err := p.roles(ctx)
+		if err != nil {
+			return sent{}, err
+		}
+		to = "--addr=" + follower.HTTP
+	}
 	var out load.Result
-	err := p.verb(ctx, &out, "bench", "ingest", channel, "--to", "leader", "--events", "1000000000", "--duration", d.String(),
+	err := p.verb(ctx, &out, "bench", "ingest", channel, to, "--events", "1000000000", "--duration", d.String(),
 		"--connections", fmt.Sprint(r.inFlight), "--batch", fmt.Sprint(r.batch), "--size", fmt.Sprintf("%dB", eventBytes),
 		"--payload", r.payload, "--seed", fmt.Sprint(payloadSeed))
 	if err != nil {
@@ -121,4 +157,22 @@ func (p *penstock) verb(ctx context.Context, out any, args ...string) error {
 
 func (p *penstock) client() (*client.Client, error) {
 	return client.New(client.Config{Addresses: p.http})
+}
+
+func clientOf(m apitype.Member) (*client.Client, error) {
+	return client.New(client.Config{Addresses: []string{m.HTTP}})
+}
+
+// roles returns the leader and one follower.
+func (p *penstock) roles(ctx context.Context) (leader, follower apitype.Member, err error) {
+	var status apitype.Cluster
+	if err := p.verb(ctx, &status, "cluster", "status"); err != nil {
+		return leader, follower, err
+	}
+	for i, m := range status.Members {
+		if m.Leader {
+			return m, status.Members[(i+1)%len(status.Members)], nil
+		}
+	}
+	return leader, follower, fmt.Errorf("no leader among %d members", len(status.Members))
 }

@@ -72,6 +72,7 @@ func (db *postgres) stop() {
 	db.pool.Close()
 	_ = db.server.Signal(syscall.SIGQUIT) // ends its children too
 	<-db.server.Done()
+	_ = os.RemoveAll(filepath.Join(db.dir, "postgres")) // or the next start reports it
 }
 
 // withWorker runs a worker process during use. It empties the table first, so that no run pays for the dead rows

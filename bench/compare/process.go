@@ -42,19 +42,12 @@ const clockTicks = 100 // USER_HZ, on every Linux Go runs on
 func usageOf(processes []*launch.Process) (usage, error) {
 	var u usage
 	for _, p := range processes {
-		proc := fmt.Sprintf("/proc/%d/", p.Pid())
-		stat, err := os.ReadFile(proc + "stat")
-		if err != nil {
-			return u, err
+		var used unix.Timespec
+		if err := unix.ClockGettime(int32(^p.Pid()<<3|2), &used); err != nil { // the id that clock_getcpuclockid(3) returns
+			return u, fmt.Errorf("read the CPU time of process %d: %w", p.Pid(), err)
 		}
-		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-		if len(fields) < 13 {
-			return u, fmt.Errorf("%sstat: %q", proc, stat)
-		}
-		user, _ := strconv.ParseFloat(fields[11], 64)
-		system, _ := strconv.ParseFloat(fields[12], 64)
-		u.cpu += (user + system) / clockTicks
-		peak, err := field(proc+"status", "VmHWM:")
+		u.cpu += float64(used.Nano()) / 1e9
+		peak, err := field(fmt.Sprintf("/proc/%d/status", p.Pid()), "VmHWM:")
 		if err != nil {
 			return u, err
 		}

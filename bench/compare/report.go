@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"strings"
@@ -106,6 +107,10 @@ func claimTable(list []claim) string {
 	var b strings.Builder
 	b.WriteString("| ratio | measured | target | |\n|---|---:|---:|---|\n")
 	for _, c := range list {
+		if math.IsNaN(c.value) {
+			fmt.Fprintf(&b, "| %s | | | not measured |\n", c.what)
+			continue
+		}
 		if c.bound == 0 {
 			fmt.Fprintf(&b, "| %s | %.2f | | |\n", c.what, c.value)
 			continue
@@ -118,7 +123,7 @@ func claimTable(list []claim) string {
 		if !holds {
 			verdict = "**falls short**"
 		}
-		fmt.Fprintf(&b, "| %s | %.2f | %s %g | %s |\n", c.what, c.value, sign, c.bound, verdict)
+		fmt.Fprintf(&b, "| %s | %.2f | %s %.4g | %s |\n", c.what, c.value, sign, c.bound, verdict)
 	}
 	return b.String()
 }

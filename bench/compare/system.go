@@ -34,7 +34,12 @@ type row struct {
 	name            string
 	inFlight, batch int
 	payload         string
-	mode            string // NATS only: fastBatches, atomicBatches, or empty for single messages
+	mode            string // fastBatches or atomicBatches for NATS, throughFollower or byProducer for Penstock, or empty
+}
+
+func (r row) in(mode string) row {
+	r.mode = mode
+	return r
 }
 
 // payloads returns a function that cycles through the event data that Penstock gets in its requests of 100.
@@ -101,7 +106,7 @@ func withCluster(o options, s system, use func() error) error {
 
 // warmUp keeps one-time costs out of a row: new files, connections, tables and the first use of memory.
 func warmUp(ctx context.Context, o options, s system, r row) error {
-	if _, err := s.load(ctx, r, min(time.Second, o.duration())); err != nil {
+	if _, err := s.load(ctx, r, min(time.Second, o.duration()/3)); err != nil {
 		return fmt.Errorf("%s: warm up: %w", r.name, err)
 	}
 	return settle(o.dir)
@@ -109,10 +114,7 @@ func warmUp(ctx context.Context, o options, s system, r row) error {
 
 func measureSystem(ctx context.Context, o options, s system, out map[key][]measured) error {
 	for _, r := range s.rows() {
-		if err := warmUp(ctx, o, s, r); err != nil {
-			return err
-		}
-		m, err := measureRow(ctx, o, s, r)
+		m, err := measureWarm(ctx, o, s, r)
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
@@ -138,6 +140,13 @@ func settle(dir string) error {
 		time.Sleep(400 * time.Millisecond)
 	}
 	return nil
+}
+
+func measureWarm(ctx context.Context, o options, s system, r row) (measured, error) {
+	if err := warmUp(ctx, o, s, r); err != nil {
+		return measured{}, err
+	}
+	return measureRow(ctx, o, s, r)
 }
 
 func measureRow(ctx context.Context, o options, s system, r row) (measured, error) {

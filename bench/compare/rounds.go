@@ -1,0 +1,139 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The setups that the parts single and slow compare. The older build runs twice, because the difference of its two
+// series shows how large a difference can be by chance.
+const (
+	thisBuild = "Penstock"
+	oldBuild  = "older build"
+	oldAgain  = "older build again"
+	theNATS   = "NATS"
+	theOutbox = "outbox"
+	physics   = "physical limit"
+)
+
+// The units at the end of a figure's name. Only for perSecond is more better.
+const (
+	perSecond   = ": events/s"
+	latency     = ": p50 ms"
+	cpuPerEvent = ": CPU µs per event"
+)
+
+// results holds each figure of each setup, with one value for each round.
+type results struct {
+	names  []string // of the figures, in the order of their first value
+	values map[key][]float64
+}
+
+// note records one value of a figure.
+type note func(figure string, value float64)
+
+// load records the figures of one row.
+func (n note) load(name string, m measured) {
+	n(name+perSecond, m.rate)
+	n(name+latency, m.p50)
+	n(name+cpuPerEvent, 10*m.serverCPU)
+}
+
+// turn is one setup's part of a round.
+type turn struct {
+	setup   string
+	measure func(note) error
+}
+
+// inRounds gives each setup its turn in every round. The order rotates, so that a drift of the machine affects all alike.
+func (r *results) inRounds(o options, turns []turn) error {
+	turns = slices.DeleteFunc(turns, func(t turn) bool {
+		return !strings.Contains(t.setup, o.only) || o.old == "" && strings.HasPrefix(t.setup, oldBuild)
+	})
+	for round := range o.rounds {
+		for i := range turns {
+			t := turns[(i+round)%len(turns)]
+			if err := t.measure(r.noteFor(t.setup)); err != nil {
+				return fmt.Errorf("%s, round %d: %w", t.setup, round+1, err)
+			}
+			fmt.Fprintf(os.Stderr, "%s round %d of %d: %s\n", time.Now().Format(time.TimeOnly), round+1, o.rounds, t.setup)
+		}
+	}
+	return nil
+}
+
+func (r *results) noteFor(setup string) note {
+	if r.values == nil {
+		r.values = map[key][]float64{}
+	}
+	return func(figure string, value float64) {
+		if !slices.Contains(r.names, figure) {
+			r.names = append(r.names, figure)
+		}
+		r.values[key{setup, figure}] = append(r.values[key{setup, figure}], value)
+	}
+}
+
+// of returns the median of a figure, or NaN if it was not measured.
+func (r *results) of(setup, figure string) float64 {
+	if values := r.values[key{setup, figure}]; len(values) > 0 {
+		return median(values)
+	}
+	return math.NaN()
+}
+
+// ratio divides this build's figure by that of another setup.
+func (r *results) ratio(figure, setup string) float64 {
+	if setup == oldBuild {
+		return 2 * r.of(thisBuild, figure) / (r.of(oldBuild, figure) + r.of(oldAgain, figure))
+	}
+	return r.of(thisBuild, figure) / r.of(setup, figure)
+}
+
+// noWorse claims that this build loses no more against the older one than that one's two series differ.
+func (r *results) noWorse(figure string) claim {
+	a, b := r.of(oldBuild, figure), r.of(oldAgain, figure)
+	noise := math.Round(1000*math.Abs(a-b)/((a+b)/2)) / 1000
+	if strings.HasSuffix(figure, perSecond) {
+		return claim{figure + " ÷ " + oldBuild, r.ratio(figure, oldBuild), false, 1 - noise}
+	}
+	return claim{figure + " ÷ " + oldBuild, r.ratio(figure, oldBuild), true, 1 + noise}
+}
+
+// table has the medians, and the range of this build's values.
+func (r *results) table(setups ...string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "| | %s | its range | %s |\n|---|%s\n", thisBuild, strings.Join(setups, " | "), strings.Repeat("---:|", 2+len(setups)))
+	for _, figure := range r.names {
+		span := ""
+		if own := r.values[key{thisBuild, figure}]; len(own) > 0 {
+			span = number(slices.Min(own)) + " to " + number(slices.Max(own))
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s |", figure, number(r.of(thisBuild, figure)), span)
+		for _, setup := range setups {
+			fmt.Fprintf(&b, " %s |", number(r.of(setup, figure)))
+		}
+		b.WriteString("\n")
+	}
+	return b.String()
+}
+
+// number formats a value with at least three digits, and NaN as nothing.
+func number(v float64) string {
+	switch {
+	case math.IsNaN(v):
+		return ""
+	case v >= 100:
+		return fmt.Sprintf("%.0f", v)
+	}
+	return fmt.Sprintf("%.3g", v)
+}
+
+func roundsCaption(o options) string {
+	return fmt.Sprintf("Medians of %d rounds in turn, each on new clusters, with %g s for each row. CPU is that of all servers.\n%s\n\n",
+		o.rounds, o.seconds, o.host)
+}

@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"penstock/internal/tool/load"
+)
+
+// The rows of the part single. A row has the same name in every setup.
+const (
+	oneInFlight   = "1 event in flight"
+	manyInFlight  = "64 single events in flight"
+	withProducer  = "64 callers of the client library"
+	inBatches     = "10 batches of 100 in flight"
+	besideIdle    = "64 single events beside 1,000 idle emitters"
+	justBefore    = "64 single events before the idle emitters"
+	forwardingCPU = "added by forwarding" + cpuPerEvent
+	idleCPU       = "three idle nodes: % of a core"
+	peakMemory    = "peak of a node after 500,000 events: MiB"
+	ownerLeads    = "arrival at 20/s, the leader as owner" + latency
+	ownerFollows  = "arrival at 20/s, a follower as owner" + latency
+	followerRead  = "read at a follower after a write" + latency
+	followerTail  = "waiting tail at a follower" + latency
+)
+
+// ingestRows are the loads that the parts single and slow share.
+var ingestRows = []struct {
+	name string
+	row
+}{{oneInFlight, oneRequest}, {manyInFlight, manyRequests}, {inBatches, jsonBatches}}
+
+func toWebhook(t traffic) string { return "to a webhook, " + t.name }
+
+// singleRun measures what a user sees who sends one event at a time.
+type singleRun struct {
+	outboxRun
+	claims map[string]int // the outbox worker's best batch size, by traffic
+}
+
+func compareSingle(ctx context.Context, o options) (string, error) {
+	s := singleRun{outboxRun{options: o, destination: newDestination()}, map[string]int{}}
+	defer s.destination.server.Close()
+	old := func(n note) error { return s.onCluster(ctx, o.old, n, s.memory, s.quiet, s.forwarding) }
+	var r results
+	err := r.inRounds(o, []turn{
+		{thisBuild, func(n note) error {
+			return s.onCluster(ctx, o.binary, n, s.memory, s.quiet, s.forwarding, s.ingest, s.delivery, s.arrival, s.idleEmitters)
+		}},
+		{theNATS, func(n note) error { return s.nats(ctx, n) }},
+		{theOutbox, func(n note) error { return s.outbox(ctx, n) }},
+		{oldBuild, old}, {oldAgain, old},
+		{physics, func(n note) error { return noteLimits(o.dir, handicap{}, n) }},
+	})
+	if err != nil {
+		return "", err
+	}
+	text := roundsCaption(o) + claimTable(singleClaims(&r)) + "\n" + r.table(theNATS, theOutbox, oldBuild, oldAgain, physics)
+	return text, drawChart(o.doc, "single", &r, []string{thisBuild, theNATS, theOutbox},
+		oneInFlight+latency, oneInFlight+cpuPerEvent, manyInFlight+perSecond, manyInFlight+cpuPerEvent,
+		withProducer+perSecond, inBatches+perSecond, toWebhook(flatOut)+perSecond, toWebhook(steady)+cpuPerEvent)
+}
+
+func singleClaims(r *results) []claim {
+	atLeast := func(figure, setup string, bound float64) claim {
+		return claim{figure + " ÷ " + setup, r.ratio(figure, setup), false, bound}
+	}
+	atMost := func(figure, setup string, bound float64) claim {
+		return claim{figure + " ÷ " + setup, r.ratio(figure, setup), true, bound}
+	}
+	return []claim{
+		atLeast(manyInFlight+perSecond, theNATS, 0.9), atMost(manyInFlight+cpuPerEvent, theNATS, 1.1),
+		atLeast(withProducer+perSecond, theNATS, 1.8), atMost(withProducer+cpuPerEvent, theNATS, 0.5),
+		atMost(oneInFlight+latency, theNATS, 0.65), atMost(oneInFlight+cpuPerEvent, theNATS, 0.6),
+		atLeast(inBatches+perSecond, theNATS, 3.2),
+		atLeast(toWebhook(flatOut)+perSecond, theOutbox, 0.95), atMost(toWebhook(flatOut)+cpuPerEvent, theOutbox, 1),
+		atMost(toWebhook(steady)+cpuPerEvent, theOutbox, 1.25),
+		{"arrival at 20/s, a follower ÷ the leader as owner", r.of(thisBuild, ownerFollows) / r.of(thisBuild, ownerLeads), true, 2},
+		{"CPU of ingest with 1,000 idle emitters ÷ without", r.of(thisBuild, besideIdle+cpuPerEvent) / r.of(thisBuild, justBefore+cpuPerEvent), true, 1.1},
+		atMost(forwardingCPU, oldBuild, 0.6), atMost(idleCPU, oldBuild, 0.4), atMost(peakMemory, oldBuild, 0.75),
+		r.noWorse(followerRead), r.noWorse(followerTail),
+	}
+}
+
+// nats uses its client as the documentation advises. That client gathers the writes of its callers, so one measurement
+// is the rival of both single requests and the client library. Of its two kinds of batches, the faster one counts.
+func (s singleRun) nats(ctx context.Context, n note) error {
+	system := &natsSystem{always: true}
+	return withCluster(s.options, system, func() error {
+		var got []measured
+		for _, r := range []row{messageRow(64, load.JSON), messageRow(1, load.JSON), batchRow(fastBatches, load.JSON), batchRow(atomicBatches, load.JSON)} {
+			m, err := measureWarm(ctx, s.options, system, r)
+			if err != nil {
+				return fmt.Errorf("%s: %w", r.name, err)
+			}
+			got = append(got, m)
+		}
+		if got[3].rate > got[2].rate {
+			got[2] = got[3]
+		}
+		n.load(manyInFlight, got[0])
+		n.load(withProducer, got[0])
+		n.load(oneInFlight, got[1])
+		n.load(inBatches, got[2])
+		return nil
+	})
+}
+
+func (s singleRun) outbox(ctx context.Context, n note) error {
+	db, err := startPostgres(ctx, s.dir)
+	if err != nil {
+		return err
+	}
+	defer db.stop()
+	for _, t := range []traffic{steady, flatOut} {
+		if s.claims[t.name] == 0 {
+			if s.claims[t.name], err = s.bestClaim(ctx, db, t); err != nil {
+				return err
+			}
+		}
+		err := db.withWorker(ctx, s.destination.server.URL, s.claims[t.name], t.batch, func(path route) error { return s.trip(ctx, t, path, n) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// trip warms a route up, and measures it.
+func (s singleRun) trip(ctx context.Context, t traffic, path route, n note) error {
+	if _, err := s.destination.measure(ctx, t, path, s.duration()/4); err != nil {
+		return err
+	}
+	got, err := undisturbed(s.host, func() (trip, error) { return s.destination.measure(ctx, t, path, s.duration()) })
+	n.load(toWebhook(t), measured{rate: got.rate, p50: got.p50, serverCPU: got.cpu})
+	return err
+}

@@ -1,0 +1,211 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/tool/load"
+)
+
+// running is a Penstock cluster during its turn.
+type running struct {
+	*penstock
+	leader, follower *client.Client
+	leaderID         string
+	note             note
+}
+
+// onCluster takes the steps on one new cluster.
+func (s singleRun) onCluster(ctx context.Context, binary string, n note, steps ...func(context.Context, running) error) error {
+	c := running{penstock: &penstock{binary: binary}, note: n}
+	return withCluster(s.options, c.penstock, func() error {
+		leader, follower, err := c.roles(ctx)
+		if err != nil {
+			return err
+		}
+		if c.leader, err = clientOf(leader); err != nil {
+			return err
+		}
+		defer c.leader.Close()
+		if c.follower, err = clientOf(follower); err != nil {
+			return err
+		}
+		defer c.follower.Close()
+		c.leaderID = leader.ID
+		for _, step := range steps {
+			if err := step(ctx, c); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// memory must come first, because it reads the peak since the start.
+func (s singleRun) memory(ctx context.Context, c running) error {
+	var out load.Result
+	if err := c.verb(ctx, &out, "bench", "ingest", "--to", "leader", "--events", "500000", "--connections", "10", "--batch", "100"); err != nil {
+		return err
+	}
+	if out.Accepted != 500_000 {
+		return fmt.Errorf("only %d events were accepted", out.Accepted)
+	}
+	if err := settle(s.dir); err != nil {
+		return err
+	}
+	used, err := usageOf(c.nodes)
+	c.note(peakMemory, float64(used.peak)/(1<<20))
+	return err
+}
+
+// quiet measures a cluster that has hardly any work.
+func (s singleRun) quiet(ctx context.Context, c running) error {
+	if err := s.followerReads(ctx, c); err != nil {
+		return err
+	}
+	before, err := usageOf(c.nodes)
+	if err != nil {
+		return err
+	}
+	time.Sleep(s.duration())
+	after, err := usageOf(c.nodes)
+	c.note(idleCPU, 100*(after.cpu-before.cpu)/s.seconds)
+	return err
+}
+
+// followerReads times a read that follows a write, and a tail from the start of the write that it waits for.
+func (s singleRun) followerReads(ctx context.Context, c running) error {
+	const pause = 25 * time.Millisecond
+	write := func() (apitype.SendResult, error) {
+		time.Sleep(pause)
+		return c.leader.Send(ctx, "bench", []byte("{}"), "application/json", client.SendOptions{})
+	}
+	reads, tails := startStopwatch(), startStopwatch()
+	for range 15 {
+		written, err := write()
+		if err != nil {
+			return err
+		}
+		began := time.Now()
+		if _, err := c.follower.Ledger(ctx, "bench"); err != nil {
+			return err
+		}
+		reads.record(began)
+		var tail errgroup.Group
+		began = time.Now().Add(pause)
+		tail.Go(func() error {
+			options := client.TailOptions{From: apitype.Position{Index: written.Index + 1}, Wait: 5 * time.Second}
+			_, err := c.follower.Tail(ctx, "bench", options, func(client.TailEvent) error { return nil })
+			return err
+		})
+		if _, err := write(); err != nil {
+			return errors.Join(err, tail.Wait())
+		}
+		if err := tail.Wait(); err != nil {
+			return err
+		}
+		tails.record(began)
+	}
+	c.note(followerRead, reads.stop(0).p50)
+	c.note(followerTail, tails.stop(0).p50)
+	return nil
+}
+
+func (s singleRun) forwarding(ctx context.Context, c running) error {
+	direct, err := measureWarm(ctx, s.options, c, manyRequests)
+	if err != nil {
+		return err
+	}
+	forwarded, err := measureWarm(ctx, s.options, c, manyRequests.in(throughFollower))
+	c.note.load(manyInFlight, direct)
+	c.note(forwardingCPU, 10*(forwarded.serverCPU-direct.serverCPU))
+	return err
+}
+
+func (s singleRun) ingest(ctx context.Context, c running) error {
+	return errors.Join(s.row(ctx, c, oneInFlight, oneRequest), s.row(ctx, c, withProducer, manyRequests.in(byProducer)),
+		s.row(ctx, c, inBatches, jsonBatches))
+}
+
+func (s singleRun) row(ctx context.Context, c running, name string, r row) error {
+	m, err := measureWarm(ctx, s.options, c, r)
+	c.note.load(name, m)
+	return err
+}
+
+// ownedRoutes returns a channel whose emitter runs on the leader, and one whose emitter runs on a follower.
+func (s singleRun) ownedRoutes(ctx context.Context, c running) (onLeader, onFollower route, err error) {
+	routes := make([]route, 3) // the leader spreads them evenly
+	for i := range routes {
+		if routes[i], err = s.routeThrough(ctx, c.penstock, c.leader, fmt.Sprint("owned", i), 1); err != nil {
+			return onLeader, onFollower, err
+		}
+	}
+	err = eventually(time.Minute, "an emitter on each node", func() error {
+		var owners []string
+		for i := range routes {
+			l, err := c.leader.Ledger(ctx, fmt.Sprint("owned", i))
+			if err != nil {
+				return err
+			}
+			owner := l.Emitters[0].Owner
+			if owner == "" || slices.Contains(owners, owner) {
+				return fmt.Errorf("the owners are %q and %q", owners, owner)
+			}
+			owners = append(owners, owner)
+		}
+		at := slices.Index(owners, c.leaderID)
+		onLeader, onFollower = routes[at], routes[(at+1)%3]
+		return nil
+	})
+	return onLeader, onFollower, err
+}
+
+// delivery uses an emitter on a follower, because two emitters in three run on one.
+func (s singleRun) delivery(ctx context.Context, c running) error {
+	_, path, err := s.ownedRoutes(ctx, c)
+	if err != nil {
+		return err
+	}
+	return errors.Join(settle(s.dir), s.trip(ctx, steady, path, c.note), s.trip(ctx, flatOut, path, c.note))
+}
+
+func (s singleRun) arrival(ctx context.Context, c running) error {
+	onLeader, onFollower, err := s.ownedRoutes(ctx, c)
+	if err != nil {
+		return err
+	}
+	measure := func(figure string, path route) error {
+		got, err := s.destination.measure(ctx, traffic{producers: 1, batch: 1, perSecond: 20}, path, s.duration())
+		c.note(figure, got.p50)
+		return err
+	}
+	return errors.Join(measure(ownerLeads, onLeader), measure(ownerFollows, onFollower))
+}
+
+func (s singleRun) idleEmitters(ctx context.Context, c running) error {
+	const emitters = 1000
+	if err := s.row(ctx, c, justBefore, manyRequests); err != nil {
+		return err
+	}
+	for i := range emitters {
+		if _, err := s.routeThrough(ctx, c.penstock, c.leader, fmt.Sprint("idle", i), 1); err != nil {
+			return err
+		}
+	}
+	err := eventually(time.Minute, "an owner for the last emitter", func() error {
+		l, err := c.leader.Ledger(ctx, fmt.Sprint("idle", emitters-1))
+		if err == nil && l.Emitters[0].Owner == "" {
+			err = errors.New("it has none")
+		}
+		return err
+	})
+	return errors.Join(err, s.row(ctx, c, besideIdle, manyRequests))
+}
