@@ -339,15 +339,16 @@ down: compose-installed
 # Compares Penstock with other systems on the disk of BENCH_DIR, and writes the tables into docs/reference/benchmarks.md.
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
-ROUNDS    ?= 3
-PARTS     ?= ingest,emit,filters,outbox,tls,traces,connectors,distant
+ROUNDS    ?= 5
+PARTS     ?= single,slow,ingest,emit,filters,outbox,tls,traces,connectors,distant
 BENCH_DIR ?= $(CURDIR)/bin
 
 bin/compare:
 	cd bench && $(COMPILE) build -o $(CURDIR)/$@ ./compare
 
-bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps) $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),connect-deps)
-	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
+bench: deps build-core bin/compare $(if $(findstring outbox,$(PARTS))$(findstring single,$(PARTS)),postgresql-installed) \
+		$(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),build connect-deps)
+	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) -old '$(OLD)' $(ARGS)
 
 # Compares this build with an older binary, and prints the table: make bench-builds OLD=path/to/penstock
 bench-builds: build bin/compare

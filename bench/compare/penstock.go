@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,8 +21,9 @@ import (
 // penstock is the system under test, as a user runs it: defaults, dedup on.
 type penstock struct {
 	binary   string
-	tlsDir   string   // certificates from "penstock tls init"; empty for no TLS
-	env      []string // further variables of the nodes
+	tlsDir   string      // certificates from "penstock tls init"; empty for no TLS
+	tls      *tls.Config // trusts them
+	env      []string    // further variables of the nodes
 	handicap handicap
 
 	proxies []net.Listener
@@ -74,7 +76,7 @@ func (p *penstock) start(dir string) error {
 	if out, err := p.command(context.Background(), "health", "--ready", "--wait", "1m").CombinedOutput(); err != nil {
 		return fmt.Errorf("wait for the nodes: %w: %s", err, out)
 	}
-	return nil
+	return p.verb(context.Background(), new(load.Result), "bench", "ingest", "--events", "1") // creates the channel bench
 }
 
 // command returns a penstock command that talks to the cluster.
@@ -111,20 +113,20 @@ func (p *penstock) load(ctx context.Context, r row, d time.Duration) (sent, erro
 	return p.ingest(ctx, r, d, "bench")
 }
 
-// ingest runs the load generator as a process of its own.
+// ingest runs the generator of "penstock bench ingest" in this process, like the clients of the other systems. The
+// command would also read the nodes' metrics, which would count as the CPU of the events.
 func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel string) (sent, error) {
-	to := "--to=leader"
-	if r.mode == throughFollower {
-		_, follower, err := p.roles(ctx)
-		if err != nil {
-			return sent{}, err
-		}
-		to = "--addr=" + follower.HTTP
+	to, follower, err := p.roles(ctx)
+	if err != nil {
+		return sent{}, err
 	}
-	var out load.Result
-	err := p.verb(ctx, &out, "bench", "ingest", channel, to, "--events", "1000000000", "--duration", d.String(),
-		"--connections", fmt.Sprint(r.inFlight), "--batch", fmt.Sprint(r.batch), "--size", fmt.Sprintf("%dB", eventBytes),
-		"--payload", r.payload, "--seed", fmt.Sprint(payloadSeed))
+	if r.mode == throughFollower {
+		to = follower
+	}
+	out, err := load.Run(ctx, load.Config{
+		Addresses: []string{to.HTTP}, TLS: p.tls, Channel: channel, Events: 1e9, Duration: d, Timeout: 15 * time.Second,
+		Connections: r.inFlight, Batch: r.batch, Size: eventBytes, Payload: r.payload, Seed: payloadSeed,
+	})
 	if err != nil {
 		return sent{}, err
 	}
@@ -156,7 +158,7 @@ func (p *penstock) verb(ctx context.Context, out any, args ...string) error {
 }
 
 func (p *penstock) client() (*client.Client, error) {
-	return client.New(client.Config{Addresses: p.http})
+	return client.New(client.Config{Addresses: p.http, TLS: p.tls})
 }
 
 func clientOf(m apitype.Member) (*client.Client, error) {
@@ -165,8 +167,13 @@ func clientOf(m apitype.Member) (*client.Client, error) {
 
 // roles returns the leader and one follower.
 func (p *penstock) roles(ctx context.Context) (leader, follower apitype.Member, err error) {
-	var status apitype.Cluster
-	if err := p.verb(ctx, &status, "cluster", "status"); err != nil {
+	c, err := p.client()
+	if err != nil {
+		return leader, follower, err
+	}
+	defer c.Close()
+	status, err := c.Cluster(ctx)
+	if err != nil {
 		return leader, follower, err
 	}
 	for i, m := range status.Members {

@@ -8,9 +8,12 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // tracedRows are loads with delivery to a webhook. Requests of one event make the most spans.
@@ -45,41 +48,63 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 	if o.old != "" {
 		setups = append(setups, &penstock{binary: o.old, env: off})
 	}
-	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
+	all := make([]series, len(setups))
+	for range o.runs {
 		before := exports.Load()
-		figures, err := tracedFigures(ctx, o, p, address)
-		if err == nil && p == sampled && exports.Load() == before {
-			err = errors.New("the collector got no spans")
+		if err := withClusters(o, setups, func() error { return addTracedRun(ctx, o, setups, address, all) }); err != nil {
+			return "", err
 		}
-		return figures, err
-	})
-	if err != nil {
-		return "", err
+		if exports.Load() == before {
+			return "", errors.New("the collector got no spans")
+		}
 	}
-	text := seriesCaption(o) + tracesTable(all[0], all[1], "1 %", all[2], func(off, on float64) float64 { return on / off }, allowedCost)
+	text := fmt.Sprintf("Median and range of %d runs on new clusters, with %g s for each row. CPU is the time of three servers per 100 000 events.\n\n", o.runs, o.seconds)
+	text += tracesTable(all[0], all[1], "1 %", all[2], func(off, on float64) float64 { return on / off }, allowedCost)
 	if o.old != "" {
 		text += "\n" + tracesTable(all[0], all[1], "old build", all[3], func(off, old float64) float64 { return off / old }, 0)
 	}
 	return text, nil
 }
 
-func tracedFigures(ctx context.Context, o options, p *penstock, receiver string) (out []figure, err error) {
-	if _, err := p.load(ctx, randomBatches, steadyAfter); err != nil {
-		return nil, fmt.Errorf("warm up: %w", err)
+// withClusters runs all setups during use.
+func withClusters(o options, setups []*penstock, use func() error) error {
+	if len(setups) == 0 {
+		return use()
 	}
+	own := o
+	own.dir = filepath.Join(o.dir, fmt.Sprint(len(setups)))
+	return withCluster(own, setups[0], func() error { return withClusters(o, setups[1:], use) })
+}
+
+// addTracedRun loads all clusters at the same time. A virtual machine's speed changes by far more than 2 % from one
+// second to the next, so clusters that take turns cannot show such a cost.
+func addTracedRun(ctx context.Context, o options, setups []*penstock, receiver string, all []series) (err error) {
+	runs := make([][]figure, len(setups))
+	together := func(name string, cpuOf func(*penstock) (float64, error)) {
+		var loads errgroup.Group
+		for i, p := range setups {
+			loads.Go(func() error {
+				cpu, err := cpuOf(p)
+				runs[i] = append(runs[i], figure{name + ": server CPU s", cpu, true})
+				return err
+			})
+		}
+		err = errors.Join(err, loads.Wait())
+	}
+	together("warm-up", func(p *penstock) (float64, error) { return 0, warmUp(ctx, o, p, jsonBatches) })
 	for _, r := range tracedRows {
-		m, err := measureRow(ctx, o, p, r.row)
-		if err != nil {
-			return nil, err
-		}
-		cpu, err := undisturbed(o.host, func() (float64, error) { return p.cpuWithDelivery(ctx, r.row, o.duration(), r.perWebhook, receiver) })
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, figure{r.name + ": server CPU s", m.serverCPU, true},
-			figure{fmt.Sprintf("the same with webhooks of %d: server CPU s", r.perWebhook), cpu, true})
+		together(r.name, func(p *penstock) (float64, error) {
+			m, err := measureOnce(ctx, o, p, r.row)
+			return m.serverCPU, err
+		})
+		together(fmt.Sprint("the same with webhooks of ", r.perWebhook), func(p *penstock) (float64, error) {
+			return p.cpuWithDelivery(ctx, r.row, o.duration(), r.perWebhook, receiver)
+		})
 	}
-	return out, nil
+	for i := range all {
+		all[i] = append(all[i], runs[i][1:])
+	}
+	return err
 }
 
 // cpuWithDelivery returns the servers' CPU seconds for 100 000 events, from their request to their delivery.
@@ -99,14 +124,18 @@ func (p *penstock) cpuWithDelivery(ctx context.Context, r row, d time.Duration, 
 	return (after.cpu - before.cpu) / float64(max(s.events, 1)) * 1e5, err
 }
 
-// tracesTable compares another series with the mean of the two medians of off. The cost holds if it is within allowed, or
-// within the difference of those two.
+// tracesTable compares another series with the mean of the two series of off, run by run. The cost holds if its median
+// is within allowed, or within the median difference of those two.
 func tracesTable(first, second series, name string, other series, ratioOf func(off, other float64) float64, allowed float64) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| | off | off again | %s | more CPU | the series of off differ by | |\n|---|---:|---:|---:|---:|---:|---|\n", name)
 	for i, f := range first[0] {
-		off := (first.median(i) + second.median(i)) / 2
-		cost, noise := ratioOf(off, other.median(i))-1, math.Abs(first.median(i)-second.median(i))/off
+		var costs, gaps []float64
+		for run := range first {
+			a, b := first[run][i].value, second[run][i].value
+			costs, gaps = append(costs, ratioOf((a+b)/2, other[run][i].value)-1), append(gaps, 2*(a-b)/(a+b))
+		}
+		cost, noise := median(costs), math.Abs(median(gaps))
 		verdict := "holds"
 		if cost > max(noise, allowed) {
 			verdict = "**worse**"
