@@ -67,6 +67,7 @@ refuses refunds, so that you can try to find and mend a failure. The shop's rece
 				return err
 			}
 			captureLibraryLog(logger)
+			relaxTimers()
 			return a.dev(cmd.Context(), o, logger)
 		},
 	}

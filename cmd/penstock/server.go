@@ -113,6 +113,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 		return err
 	}
 	captureLibraryLog(logger)
+	relaxTimers()
 	warn(logger, cfg)
 	settings, err := chaos.FromEnv(a.getenv)
 	if err != nil {
