@@ -34,6 +34,23 @@ func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
 	}
 }
 
+// Changes yields at once, and then after each change until ctx ends, but with at least pause in between. changed returns
+// a channel that the next change closes. Changes calls it before it yields, so the loop misses none. Without a change
+// it yields after longest.
+func Changes(ctx context.Context, pause, longest time.Duration, changed func() <-chan struct{}) func(yield func() bool) {
+	return func(yield func() bool) {
+		for ctx.Err() == nil {
+			next, began := changed(), time.Now()
+			if !yield() || !SleepOrWake(ctx, longest, next) {
+				return
+			}
+			if rest := pause - time.Since(began); rest > 0 {
+				Sleep(ctx, rest)
+			}
+		}
+	}
+}
+
 // ErrIdle is the result of a step that had nothing to do. It neither begins nor ends a series of failures.
 var ErrIdle = errors.New("nothing to do")
 

@@ -1,0 +1,47 @@
+package loop
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestWorkersRunAllAtOnceAndKeepOnlyAFewGoroutines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, release := NewWorkers(2), make(chan struct{})
+		var began, ended atomic.Int64
+		for range 50 {
+			w.Go(func() { began.Add(1); <-release })
+		}
+		synctest.Wait()
+		require.EqualValues(t, 50, began.Load())
+		close(release)
+		synctest.Wait()
+		require.Zero(t, w.room.Load())
+		w.Go(func() { time.Sleep(time.Hour); ended.Add(1) })
+		synctest.Wait()
+		require.EqualValues(t, 1, w.room.Load(), "an idle goroutine took it")
+		w.Close()
+		require.EqualValues(t, 1, ended.Load())
+	})
+}
+
+func TestALoopOverChangesMissesNoneAndRestsInBetween(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var signal Signal
+		var rounds []time.Duration
+		began := time.Now()
+		time.AfterFunc(5*time.Second, signal.Fire)
+		for range Changes(t.Context(), time.Second, time.Minute, signal.Wait) {
+			if rounds = append(rounds, time.Since(began)/time.Second); len(rounds) == 1 {
+				signal.Fire()
+			} else if len(rounds) == 4 {
+				break
+			}
+		}
+		require.Equal(t, []time.Duration{0, 1, 5, 65}, rounds)
+	})
+}
