@@ -96,8 +96,11 @@ func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []b
 	if len(body)+len(grant)+len(method)+requestFixed > maxFrame || len(grant) > maxGrant {
 		return fail(false, fmt.Errorf("%w: body of %d bytes, grant of %d", ErrFrame, len(body), len(grant)))
 	}
-	ctx, cancel := context.WithTimeout(ctx, TimeLeft(ctx))
-	defer cancel()
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > MaxTimeout {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, TimeLeft(ctx))
+		defer cancel()
+	}
 	pc, id, reply, err := c.register(ctx, laneKey{node, l}, method)
 	if err != nil {
 		return fail(false, err)
@@ -193,10 +196,7 @@ func (c *Client) connect(key laneKey) (*peerConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	pc := &peerConn{
-		node: key.node, conn: conn, w: bufio.NewWriterSize(conn, 64<<10),
-		done: make(chan struct{}), write: make(chan struct{}, 1),
-	}
+	pc := &peerConn{node: key.node, conn: conn, out: newFrameWriter(conn), done: make(chan struct{})}
 	pc.mu.waiting = map[uint64]waitingCall{}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -275,9 +275,7 @@ type peerConn struct {
 	node string
 	conn net.Conn
 	done chan struct{}
-
-	write chan struct{} // locks w; a channel, so that a caller can stop waiting
-	w     *bufio.Writer
+	out  *frameWriter
 
 	mu struct {
 		sync.Mutex
@@ -356,23 +354,13 @@ func (p *peerConn) endIdleLocked() {
 
 // send reports whether any byte of the request may have left this node.
 func (p *peerConn) send(ctx context.Context, q *request) (started bool, err error) {
-	select {
-	case p.write <- struct{}{}:
-		defer func() { <-p.write }()
-	case <-p.done:
-		return false, ErrConnClosed
-	case <-ctx.Done():
-		return false, ctx.Err()
-	}
 	if p.broken() {
 		return false, ErrConnClosed
 	}
-	p.conn.SetWriteDeadline(time.Now().Add(peerWrite))
-	if err := q.writeTo(p.w); err != nil {
-		p.conn.Close()
-		return true, fmt.Errorf("%w: %w", ErrConnClosed, err)
-	}
-	return true, nil
+	p.mu.Lock()
+	others := len(p.mu.waiting) > 1
+	p.mu.Unlock()
+	return p.out.send(ctx, q.writeTo, others)
 }
 
 func (p *peerConn) read() {

@@ -39,7 +39,7 @@ func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 		cancel()
 		c.Close()
 		l.Close()
-		s.wg.Wait()
+		s.Wait()
 	})
 	return s, c, l
 }

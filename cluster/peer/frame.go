@@ -49,7 +49,7 @@ type request struct {
 }
 
 func (q *request) writeTo(w *bufio.Writer) error {
-	b := binary.LittleEndian.AppendUint32(nil, uint32(requestFixed+len(q.method)+len(q.grant)+len(q.body)))
+	b := binary.LittleEndian.AppendUint32(w.AvailableBuffer(), uint32(requestFixed+len(q.method)+len(q.grant)+len(q.body)))
 	b = append(b, frameRequest)
 	b = binary.LittleEndian.AppendUint64(b, q.id)
 	b = binary.LittleEndian.AppendUint32(b, q.millis)
@@ -59,10 +59,8 @@ func (q *request) writeTo(w *bufio.Writer) error {
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
-	if _, err := w.Write(q.body); err != nil {
-		return err
-	}
-	return w.Flush()
+	_, err := w.Write(q.body)
+	return err
 }
 
 type answer struct {
@@ -72,17 +70,15 @@ type answer struct {
 }
 
 func (a *answer) writeTo(w *bufio.Writer) error {
-	b := binary.LittleEndian.AppendUint32(nil, uint32(10+len(a.body)))
+	b := binary.LittleEndian.AppendUint32(w.AvailableBuffer(), uint32(10+len(a.body)))
 	b = append(b, frameAnswer)
 	b = binary.LittleEndian.AppendUint64(b, a.id)
 	b = append(b, a.status)
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
-	if _, err := w.Write(a.body); err != nil {
-		return err
-	}
-	return w.Flush()
+	_, err := w.Write(a.body)
+	return err
 }
 
 // readFrame returns one frame without its length field.

@@ -5,7 +5,10 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"penstock/internal/loop"
 )
 
 const (
@@ -29,7 +32,7 @@ type Server struct {
 	node    string
 	admit   func(Request) error    // nil admits every request
 	holders func(Request) []string // see Slots; may be nil
-	wg      sync.WaitGroup
+	workers *loop.Workers
 
 	mu struct {
 		sync.RWMutex
@@ -45,7 +48,7 @@ type method struct {
 // NewServer returns a server whose requests end with ctx. admit may refuse a request; nil accepts all. holders names
 // the clients for which a request takes its slot; nil names none. Neither may block.
 func NewServer(ctx context.Context, node string, admit func(Request) error, holders func(Request) []string) *Server {
-	s := &Server{ctx: ctx, node: node, admit: admit, holders: holders}
+	s := &Server{ctx: ctx, node: node, admit: admit, holders: holders, workers: loop.NewWorkers(FewSlots)}
 	s.mu.methods = map[string]method{}
 	return s
 }
@@ -74,7 +77,7 @@ func (s *Server) method(name string) (method, bool) {
 // lost.
 func (s *Server) Serve(conn net.Conn, h Header) {
 	r := bufio.NewReaderSize(conn, 64<<10)
-	out := &answerWriter{conn: conn, w: bufio.NewWriterSize(conn, 64<<10)}
+	out := &answerWriter{frames: newFrameWriter(conn)}
 	for {
 		b, err := readFrame(r)
 		if err != nil {
@@ -84,6 +87,7 @@ func (s *Server) Serve(conn net.Conn, h Header) {
 		if err != nil {
 			return
 		}
+		out.owed.Add(1)
 		m, ok := s.method(q.method)
 		if !ok {
 			out.send(answer{id: q.id, status: statusUnknown, body: []byte(q.method)})
@@ -95,7 +99,7 @@ func (s *Server) Serve(conn net.Conn, h Header) {
 			out.send(answer{id: q.id, status: statusBusy, body: []byte("too many requests")})
 			continue
 		}
-		s.wg.Go(func() {
+		s.workers.Go(func() {
 			defer leave()
 			out.send(s.run(m.fn, asked, q))
 		})
@@ -123,24 +127,18 @@ func (s *Server) run(fn Handler, asked Request, q request) answer {
 	return answer{id: q.id, status: statusOK, body: body}
 }
 
-// answerWriter lets several requests answer over one connection. A failed write closes it, which ends the reader too.
+// answerWriter sends the answers of one connection.
 type answerWriter struct {
-	mu   sync.Mutex
-	conn net.Conn
-	w    *bufio.Writer
+	frames *frameWriter
+	owed   atomic.Int64 // requests without an answer
 }
 
 func (o *answerWriter) send(a answer) {
 	if len(a.body)+10 > maxFrame {
 		a.status, a.body = statusError, []byte("answer too large")
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.conn.SetWriteDeadline(time.Now().Add(peerWrite))
-	if err := a.writeTo(o.w); err != nil {
-		o.conn.Close()
-	}
+	_, _ = o.frames.send(context.Background(), a.writeTo, o.owed.Add(-1) > 0) // after an error the connection is closed
 }
 
 // Wait waits for all requests in progress. The caller must close the connections first.
-func (s *Server) Wait() { s.wg.Wait() }
+func (s *Server) Wait() { s.workers.Close() }

@@ -1,0 +1,66 @@
+package peer
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"runtime"
+	"time"
+)
+
+// frameWriter lets many goroutines send over one connection. Frames that are ready at the same time share one write to
+// the socket. A failed write closes the connection, which ends its reader too.
+type frameWriter struct {
+	conn net.Conn
+	turn chan struct{} // locks the fields below; a channel, so that a sender can stop waiting
+
+	w        *bufio.Writer
+	flushDue bool // a sender has promised to flush
+	failed   bool
+}
+
+func newFrameWriter(conn net.Conn) *frameWriter {
+	return &frameWriter{conn: conn, turn: make(chan struct{}, 1), w: bufio.NewWriterSize(timedWriter{conn}, 64<<10)}
+}
+
+// timedWriter gives each write to the socket its deadline.
+type timedWriter struct{ conn net.Conn }
+
+func (t timedWriter) Write(p []byte) (int, error) {
+	t.conn.SetWriteDeadline(time.Now().Add(peerWrite))
+	return t.conn.Write(p)
+}
+
+// send reports whether any byte of the frame may leave this node. That includes a frame in the buffer. If others is
+// set, further frames are likely, and their senders get a moment to add them.
+func (f *frameWriter) send(ctx context.Context, write func(*bufio.Writer) error, others bool) (started bool, err error) {
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	if f.failed {
+		return false, ErrConnClosed
+	}
+	if err = write(f.w); err == nil && !f.flushDue {
+		if others {
+			f.letOthersWrite()
+		}
+		err = f.w.Flush()
+	}
+	if f.failed = err != nil; f.failed {
+		f.conn.Close()
+		return true, fmt.Errorf("%w: %w", ErrConnClosed, err)
+	}
+	return true, nil
+}
+
+func (f *frameWriter) letOthersWrite() {
+	f.flushDue = true
+	<-f.turn
+	runtime.Gosched()
+	f.turn <- struct{}{}
+	f.flushDue = false
+}
