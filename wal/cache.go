@@ -86,3 +86,15 @@ func (c *tailCache) clear() {
 	clear(c.ring)
 	c.count, c.bytes = 0, 0
 }
+
+// keptBytes of the newest entries stay in the cache, for readers that Uncache's caller does not know.
+const keptBytes = 4 << 20
+
+// Uncache frees the memory of the entries below index. Later reads of them go to the files.
+func (l *Log) Uncache(index uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c := &l.mu.cache; c.bytes > keptBytes && c.first < index; {
+		c.evict()
+	}
+}

@@ -90,6 +90,7 @@ type Log struct {
 		floor                uint64        // 0: never set, nothing may go
 		allowed              uint64        // highest index that Raft let go
 		cache                tailCache
+		segBytes             int64      // of segs; see setSegmentsLocked
 		doomed               []*segment // out of the chain; their files go behind the next mark
 		// owed is how far the log once reached, when damage was cut off below
 		// it: the mark goes on saying so until the log is as long again.
@@ -302,10 +303,7 @@ func (l *Log) Stats() Stats {
 		First: l.firstLocked(), Last: l.mu.last, LastTerm: l.mu.lastTerm,
 		BaseIndex: l.mu.base, BaseTerm: l.mu.baseTerm,
 		Floor: l.mu.floor, Allowed: l.mu.allowed,
-		Segments: len(l.mu.segs), CacheBytes: l.mu.cache.bytes,
-	}
-	for _, seg := range l.mu.segs {
-		s.RetainedBytes += seg.bytes()
+		Segments: len(l.mu.segs), RetainedBytes: l.mu.segBytes, CacheBytes: l.mu.cache.bytes,
 	}
 	for _, seg := range l.mu.doomed {
 		s.RetainedBytes += seg.bytes()
@@ -317,6 +315,14 @@ func (l *Log) Stats() Stats {
 	s.FreeBytes, s.LowWater, s.LowWaterBytes = l.space.free.Load(), l.space.low.Load(), l.lowWater()
 	s.Quarantined = l.quarantined
 	return s
+}
+
+// setSegmentsLocked replaces the chain. It sums up its size here, because ingest asks for that with every request.
+func (l *Log) setSegmentsLocked(segs []*segment) {
+	l.mu.segs, l.mu.segBytes = segs, 0
+	for _, seg := range segs {
+		l.mu.segBytes += seg.bytes()
+	}
 }
 
 func clampCache(bytes int64) int64 { return min(max(bytes, 0), math.MaxInt64/2) }

@@ -143,7 +143,8 @@ func (l *Log) adopt(ld *loaded) {
 	r := &l.recovery
 	*r = ld.tornAt
 	r.Entries, r.MarkIndex, r.MarkTerm, r.MarkBadSlot, r.MarkLost = ld.entries, ld.m.lastIndex, ld.m.lastTerm, ld.doubt, ld.markLost
-	l.mu.segs, l.mu.loose, l.mu.openEnd, l.mu.stuck = ld.segs, ld.loose, ld.openEnd, ld.stuck()
+	l.setSegmentsLocked(ld.segs)
+	l.mu.loose, l.mu.openEnd, l.mu.stuck = ld.loose, ld.openEnd, ld.stuck()
 	if len(ld.segs) == 0 {
 		return
 	}

@@ -301,7 +301,7 @@ func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 	i := slices.Index(segs, seg)
 	if i >= 0 {
 		segs[i] = fixed
-		l.mu.segs = segs
+		l.setSegmentsLocked(segs)
 	}
 	l.mu.Unlock()
 	if i < 0 {

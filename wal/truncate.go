@@ -85,7 +85,7 @@ func (l *Log) dropLocked() bool {
 		return false
 	}
 	l.mu.doomed = append(l.mu.doomed, l.mu.segs[:drop]...)
-	l.mu.segs = append([]*segment(nil), l.mu.segs[drop:]...)
+	l.setSegmentsLocked(append([]*segment(nil), l.mu.segs[drop:]...))
 	l.mu.base, l.mu.baseTerm = l.mu.segs[0].start-1, l.mu.segs[0].prevTerm
 	return true
 }
@@ -137,7 +137,7 @@ func (l *Log) Reset(index, term uint64) error {
 	l.mu.stuck, l.mu.openEnd, l.mu.owed = nil, nil, 0
 	l.writer.pending = nil
 	l.mu.doomed = append(l.mu.doomed, l.mu.segs...)
-	l.mu.segs = []*segment{seg}
+	l.setSegmentsLocked([]*segment{seg})
 	l.mu.base, l.mu.baseTerm = index, term
 	l.mu.last, l.mu.lastTerm = index, term
 	l.mu.allowed = min(l.mu.allowed, index)
@@ -160,7 +160,7 @@ func (l *Log) install(seg *segment, cutTerm *uint64) {
 		keep++
 	}
 	l.mu.doomed = append(l.mu.doomed, l.mu.segs[keep:]...)
-	l.mu.segs = append(append([]*segment(nil), l.mu.segs[:keep]...), seg)
+	l.setSegmentsLocked(append(append([]*segment(nil), l.mu.segs[:keep]...), seg))
 	if cutTerm != nil {
 		l.mu.last, l.mu.lastTerm = seg.start-1, *cutTerm
 		l.mu.cache.truncate(seg.start)

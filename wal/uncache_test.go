@@ -1,0 +1,26 @@
+package wal
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+)
+
+func TestTheCacheDropsOnlyPassedEntriesAndTheyStayReadable(t *testing.T) {
+	const size = keptBytes / 4
+	l, err := Open(t.TempDir(), Config{SegmentBytes: MinSegmentBytes, Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	defer l.Close()
+	for index := range uint64(10) {
+		require.NoError(t, l.StoreLog(&raft.Log{Index: index + 1, Term: 1, Data: make([]byte, size-entryOverhead)}))
+	}
+	l.Uncache(3)
+	require.EqualValues(t, 8*size, l.Stats().CacheBytes)
+	l.Uncache(11)
+	require.EqualValues(t, keptBytes, l.Stats().CacheBytes)
+	var e raft.Log
+	require.NoError(t, l.GetLog(1, &e))
+	require.Len(t, e.Data, size-entryOverhead)
+}
