@@ -189,6 +189,9 @@ func (n *Node) liveness() func(context.Context) error {
 
 // clientName returns the name of the request's actor, or "" if the request is not authenticated.
 func (n *Node) clientName(r *http.Request) string {
+	if !n.access.Enabled() {
+		return ""
+	}
 	if actor := n.access.Recognize(r); actor.Known() {
 		return actor.Name
 	}

@@ -43,7 +43,8 @@ type Authorizer struct {
 	names    []string       // host names of this node
 	verifier *oidc.Verifier // nil without an issuer
 	usage    *lru.Cache[usageKey, *usage]
-	grants   *lru.Cache[string, *grant] // decoded grants, because a producer sends the same one with every batch
+	grants   *lru.Cache[string, *grant]          // decoded grants, because a producer sends the same one with every batch
+	encoded  *lru.Cache[grantKey, *encodedGrant] // the latest of each caller and channel, for the same reason
 
 	required atomic.Bool           // never goes back to false
 	table    atomic.Pointer[Table] // the last valid token file; empty without one
@@ -59,6 +60,7 @@ func Open(cfg Config) (g *Authorizer, err error) {
 	g = &Authorizer{cfg: cfg, names: namesOf(cfg.Addresses)}
 	g.usage, _ = lru.New[usageKey, *usage](maxMetered) // fails only for a size below 1
 	g.grants, _ = lru.New[string, *grant](maxCachedGrants)
+	g.encoded, _ = lru.New[grantKey, *encodedGrant](maxCachedGrants)
 	g.table.Store(&Table{})
 	if cfg.OIDC.Issuer != "" {
 		if g.verifier, err = oidc.New(cfg.OIDC); err != nil {

@@ -3,6 +3,9 @@ package access
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -30,7 +33,7 @@ type grant struct {
 }
 
 // Grant encodes the identity of an actor that Allow has accepted, for the node that carries out the request.
-// The error wraps ErrForbidden if the actor's claims are too large to pass on.
+// The caller must not change the result. The error wraps ErrForbidden if the actor's claims are too large to pass on.
 func (g *Authorizer) Grant(a Actor, need Need, channel string) ([]byte, error) {
 	q := grant{Actor: a.Name, Need: need, Channel: channel}
 	if a.via == staticToken {
@@ -38,15 +41,35 @@ func (g *Authorizer) Grant(a Actor, need Need, channel string) ([]byte, error) {
 	} else if a.Known() {
 		q.Via, q.Claims, q.Expires = a.via, a.rights.matched, a.expires.Unix()
 	}
-	b, err := json.Marshal(q)
-	if err != nil {
-		return nil, fmt.Errorf("encode grant: %w", err)
+	key := grantKey{a.Name, channel}
+	if last, ok := g.encoded.Peek(key); ok && last.equal(&q) {
+		return last.bytes, nil
 	}
-	if q.Claims != nil && len(b) > maxGrantBytes {
+	b, err := json.Marshal(q)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("encode grant: %w", err)
+	case len(b) <= maxGrantBytes:
+		q.Channel = strings.Clone(channel) // or it would keep the whole request line alive
+		g.encoded.Add(grantKey{a.Name, q.Channel}, &encodedGrant{q, b})
+	case q.Claims != nil:
 		return nil, fmt.Errorf("%w: the matching claims of %s take %d bytes, the limit is %d",
 			ErrForbidden, a.Name, len(b), maxGrantBytes)
 	}
 	return b, nil
+}
+
+type grantKey struct{ actor, channel string }
+
+type encodedGrant struct {
+	grant
+	bytes []byte
+}
+
+func (q *grant) equal(o *grant) bool {
+	return q.Actor == o.Actor && q.Token == o.Token && q.Channel == o.Channel && q.Via == o.Via && q.Expires == o.Expires &&
+		slices.Equal(q.Need.Any, o.Need.Any) && slices.Equal(q.Need.Also, o.Need.Also) && q.Need.Credential == o.Need.Credential &&
+		maps.EqualFunc(q.Claims, o.Claims, slices.Equal)
 }
 
 // Admit decodes a grant and repeats the check of its route against this node's token file. The caller must
@@ -84,7 +107,7 @@ func (g *Authorizer) NameIn(encoded []byte) string {
 }
 
 func (g *Authorizer) decodeGrant(encoded []byte) (*grant, bool) {
-	if q, ok := g.grants.Get(string(encoded)); ok {
+	if q, ok := g.grants.Peek(string(encoded)); ok {
 		return q, true
 	}
 	q := &grant{}

@@ -28,7 +28,7 @@ func (a *backend) timeout() time.Duration { return time.Duration(a.limit.Load())
 
 // timeoutOf returns the client's ?timeout=, capped at limit. It covers the upload of the body, too.
 func timeoutOf(r *http.Request, limit time.Duration) (time.Duration, error) {
-	s := r.URL.Query().Get("timeout")
+	s := queryOf(r).Get("timeout")
 	if s == "" {
 		return limit, nil
 	}

@@ -111,19 +111,19 @@ func (d *drainState) cutBodies() {
 	}
 }
 
-// run registers a handler until done is called.
-func (d *drainState) run() (done func()) {
+func (d *drainState) handlerBegins() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.running++
-	return func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.mu.running--
-		if d.mu.running == 0 && d.mu.quiet != nil {
-			close(d.mu.quiet)
-			d.mu.quiet = nil
-		}
+}
+
+func (d *drainState) handlerEnds() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.running--
+	if d.mu.running == 0 && d.mu.quiet != nil {
+		close(d.mu.quiet)
+		d.mu.quiet = nil
 	}
 }
 

@@ -90,9 +90,17 @@ var (
 	}
 )
 
+// queryOf is r.URL.Query without the cost of a map if there is no query.
+func queryOf(r *http.Request) url.Values {
+	if r.URL.RawQuery == "" {
+		return nil
+	}
+	return r.URL.Query()
+}
+
 // isOn reports whether a switch in the query is set. checkQuery has refused all values but those of onOff.
 func isOn(r *http.Request, name string) bool {
-	value := r.URL.Query().Get(name)
+	value := queryOf(r).Get(name)
 	return value == "1" || value == "true"
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"strconv"
 	"time"
 
 	"penstock/client/apitype"
@@ -41,9 +42,23 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if len(answer.Events) > 0 { // a large answer keeps its admission until the client has read it
-		w = &slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}
+		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, answer)
+		return
 	}
-	writeJSON(w, answer)
+	setJSONHeaders(w)
+	_, _ = w.Write(encodeCounts(answer))
+}
+
+// encodeCounts gives the same text as writeJSON for a result without events, at a fraction of the cost.
+func encodeCounts(r *apitype.SendResult) []byte {
+	b := strconv.AppendUint(append(make([]byte, 0, 80), `{"index":`...), r.Index, 10)
+	b = strconv.AppendInt(append(b, `,"accepted":`...), int64(r.Accepted), 10)
+	b = strconv.AppendInt(append(b, `,"duplicates":`...), int64(r.Duplicates), 10)
+	b = strconv.AppendInt(append(b, `,"poisoned":`...), int64(r.Poisoned), 10)
+	if r.Conflicts != 0 {
+		b = strconv.AppendInt(append(b, `,"conflicts":`...), int64(r.Conflicts), 10)
+	}
+	return append(b, "}\n"...)
 }
 
 func (a ingestAPI) overloaded() *problem {
@@ -148,7 +163,7 @@ func detail(result ingest.Receipt) []apitype.SentEvent {
 
 // offsetOf parses ?source=S&partition=P&offset=POSITION:RECORD[:closed]. It returns nil if there is no offset.
 func offsetOf(r *http.Request) (*event.Offset, error) {
-	q := r.URL.Query()
+	q := queryOf(r)
 	if !q.Has("offset") {
 		if q.Has("source") || q.Has("partition") {
 			return nil, errors.New("source and partition require offset=POSITION:RECORD[:closed]")

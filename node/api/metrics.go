@@ -2,6 +2,8 @@ package api
 
 import (
 	"net/http"
+	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +20,28 @@ type metrics struct {
 	seconds  *prometheus.HistogramVec
 	refusals *refusals
 	panics   prometheus.Counter
+	series   sync.Map // answerSeries by answerKey, because a lookup by labels costs several times as much
+}
+
+type answerKey struct {
+	route  string
+	status int
+}
+
+type answerSeries struct {
+	requests prometheus.Counter
+	seconds  prometheus.Observer
+}
+
+func (m *metrics) answered(route string, status int, took time.Duration) {
+	found, ok := m.series.Load(answerKey{route, status})
+	if !ok {
+		found = answerSeries{m.requests.WithLabelValues(route, strconv.Itoa(status)), m.seconds.WithLabelValues(route)}
+		m.series.Store(answerKey{route, status}, found)
+	}
+	s := found.(answerSeries)
+	s.requests.Inc()
+	s.seconds.Observe(took.Seconds())
 }
 
 func newMetrics(reg prometheus.Registerer, places *cores.Cores, machine *fsm.Machine) *metrics {

@@ -71,9 +71,12 @@ func newEncoder(w io.Writer) *json.Encoder {
 	return e
 }
 
+// All answers share these values, so nothing may change their elements.
+var typeJSON, noStore = []string{"application/json"}, []string{"no-store"}
+
 func setJSONHeaders(w http.ResponseWriter) {
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
+	h := w.Header()
+	h["Content-Type"], h["Cache-Control"] = typeJSON, noStore
 }
 
 func writeJSON(w http.ResponseWriter, v any) {

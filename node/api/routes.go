@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net/http"
 	"runtime/debug"
-	"strconv"
 	"strings"
 	"time"
 
@@ -177,42 +176,53 @@ func (a *API) table() []route {
 // q returns a non-nil list of parameters.
 func q(names ...string) []string { return append([]string{}, names...) }
 
+// anyPath is the pattern of the requests that have no route.
+const anyPath = "/"
+
 func (a *API) newMux(routes []route) *http.ServeMux {
-	mux := http.NewServeMux()
+	mux, onlyRoutes := http.NewServeMux(), http.NewServeMux()
 	for _, r := range routes {
 		mux.Handle(r.pattern, a.guard(r))
+		onlyRoutes.Handle(r.pattern, http.NotFoundHandler())
 	}
+	mux.HandleFunc(anyPath, func(w http.ResponseWriter, r *http.Request) {
+		fallback, _ := onlyRoutes.Handler(r)
+		noRoute(w, r, fallback)
+	})
 	return mux
 }
 
 // ServeHTTP gives the request an id, passes it through guard to its handler, and records metrics.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	defer a.drain.run()()
-	if !plainID(r.Header.Get(requestHeader)) {
-		r.Header.Set(requestHeader, uuid.NewString())
+	a.drain.handlerBegins()
+	defer a.drain.handlerEnds()
+	id := r.Header[requestHeader]
+	if len(id) == 0 || !plainID(id[0]) {
+		id = []string{uuid.NewString()}
+		r.Header[requestHeader] = id
 	}
-	w.Header().Set(requestHeader, r.Header.Get(requestHeader))
+	w.Header()[requestHeader] = id[:1:1]
 	if a.drain.announced.Load() {
 		w.Header().Set("Connection", "close") // the client's next connection goes to another node
 	}
 	start, rec := time.Now(), &statusRecorder{ResponseWriter: w, status: http.StatusOK}
-	route := a.dispatch(rec, r)
-	took := time.Since(start)
-	a.metrics.requests.WithLabelValues(route, strconv.Itoa(rec.status)).Inc()
-	a.metrics.seconds.WithLabelValues(route).Observe(took.Seconds())
+	a.dispatch(rec, r)
+	route, took := r.Pattern, time.Since(start)
+	if route == anyPath || route == "" {
+		route = "other"
+	}
+	a.metrics.answered(route, rec.status, took)
 	a.logAnswer(r, route, rec.status, took)
 }
 
-// dispatch serves the request and returns the label of its route.
-func (a *API) dispatch(w http.ResponseWriter, r *http.Request) (route string) {
-	fallback, route := a.mux.Handler(r)
-	if route == "" {
-		noRoute(w, r, fallback)
-		return "other"
+// dispatch serves the request, and sets r.Pattern.
+func (a *API) dispatch(w http.ResponseWriter, r *http.Request) {
+	defer a.recovered(w, r)
+	if !strings.HasPrefix(r.URL.Path, "/") { // OPTIONS * and CONNECT, which no pattern matches
+		noRoute(w, r, http.NotFoundHandler())
+		return
 	}
-	defer a.recovered(w, r, route)
 	a.mux.ServeHTTP(w, r)
-	return route
 }
 
 // requestHeader carries the request's id, which also appears in the log and the audit trail.
@@ -223,7 +233,7 @@ func plainID(id string) bool {
 }
 
 // recovered logs, counts and answers a handler's panic, so that a bug does not look like a lost connection.
-func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
+func (a *API) recovered(w http.ResponseWriter, q *http.Request) {
 	p := recover()
 	if p == nil {
 		return
@@ -232,7 +242,7 @@ func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
 		panic(p)
 	}
 	a.metrics.panics.Inc()
-	a.deps.Logger.Error("a handler panicked: this is a bug", "route", route, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	a.deps.Logger.Error("a handler panicked: this is a bug", "route", q.Pattern, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 	prob := newProblem(http.StatusInternalServerError, apitype.KindInternal, "internal error",
 		"this is a bug; search the node's log for the request id")
 	if q.Method != http.MethodGet && q.Method != http.MethodHead {
@@ -247,6 +257,9 @@ func (a *API) logAnswer(q *http.Request, route string, status int, took time.Dur
 	level := slog.LevelDebug
 	if status >= 500 && status != http.StatusServiceUnavailable && a.answers.Allow() {
 		level = slog.LevelWarn
+	}
+	if !a.deps.Logger.Enabled(q.Context(), level) {
+		return
 	}
 	a.deps.Logger.Log(q.Context(), level, "answered", "route", route, "status", status, "took", took.Round(time.Microsecond).String(),
 		"request", q.Header.Get(requestHeader), "remote", q.RemoteAddr)

@@ -34,7 +34,7 @@ const (
 	// one. The page may then be short or empty, and the client continues at Penstock-Next.
 	maxTailEntries = 50_000
 	maxTailScan    = 2 * time.Second
-	// tailPause lets entries accumulate before a waiting tail scans again.
+	// tailPause is the least time between two scans of a waiting tail, so that entries accumulate.
 	tailPause = 10 * time.Millisecond
 	// maxTailWrite is the time a client has to read a page.
 	maxTailWrite = 30 * time.Second
@@ -229,6 +229,7 @@ func inputEnd(ctx context.Context) <-chan struct{} {
 func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan struct{}, deadline <-chan time.Time) bool {
 	cores.Leave(ctx)
 	slot.leave()
+	paused := time.After(tailPause)
 	select {
 	case <-changed:
 	case <-deadline:
@@ -241,7 +242,7 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 		return false
 	}
 	select {
-	case <-time.After(tailPause):
+	case <-paused:
 	case <-ctx.Done():
 		return false
 	}

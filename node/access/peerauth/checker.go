@@ -66,7 +66,7 @@ func (c *Checker) Admit(q peer.Request) error {
 // producers nor a producer with many channels takes all slots. An inbound webhook has only the channel.
 func (c *Checker) Holders(q peer.Request) (holders []string) {
 	if len(q.Grant) > 0 {
-		holders = append(holders, "caller "+c.auth.NameIn(q.Grant))
+		holders = append(make([]string, 0, 2), "caller "+c.auth.NameIn(q.Grant))
 	}
 	if q.Method != cluster.MethodPropose {
 		return holders
