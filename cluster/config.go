@@ -85,6 +85,8 @@ type Config struct {
 
 	// RemovedNodes returns the removed nodes that the replicated state lists (removed.go); nil for none.
 	RemovedNodes func() []string
+	// OwnersWithWork, if set, names the nodes that should learn at once that the last applied entry is committed.
+	OwnersWithWork func() []string
 
 	// SnapshotRoom returns the bytes of disk available for a snapshot. nil means no limit.
 	SnapshotRoom func() int64

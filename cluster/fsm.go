@@ -44,7 +44,19 @@ func (a *fsmAdapter) Apply(e *raft.Log) any {
 		return err
 	}
 	a.c.view.applied.Fire()
+	a.c.tellOwners(e)
 	return results
+}
+
+// tellOwners spares the followers that have work in an applied entry the wait for the next one.
+func (c *Cluster) tellOwners(e *raft.Log) {
+	t := c.view.leaderTerm()
+	if t == nil || c.cfg.OwnersWithWork == nil || t.commits.entryFollows() {
+		return
+	}
+	for _, node := range c.cfg.OwnersWithWork() {
+		t.trans.TellCommit(node, e.Index, e.Term)
+	}
 }
 
 // StoreConfiguration implements raft.ConfigurationStore. Raft calls it for each committed configuration.

@@ -14,8 +14,11 @@ import (
 )
 
 const (
-	// With fewer than entriesAtWork entries in flight, a new entry goes out at once, so an idle leader adds no delay.
-	// Otherwise commands wait until an entry completes or there are enough for a full one.
+	// An entry costs as much CPU as dozens of the commands in it. So commands gather while an entry is in flight, and
+	// an idle leader adds no delay. But with distant followers, a command would then wait for two round trips. So after
+	// patience the next entry goes out anyway, up to entriesAtWork. It does not while the disk is busy, because it
+	// would only queue there and cost another fsync. A full entry never waits.
+	patience      = 3 * time.Millisecond
 	entriesAtWork = 3
 	// entriesAtMost bounds full entries. It is below MaxAppendEntries, the capacity of Raft's apply channel, so that Apply never waits.
 	entriesAtMost = 32
@@ -56,6 +59,7 @@ type groupCommit struct {
 	target  int                            // bytes of commands an entry aims at
 	pace    *hraft.Pacer                   // observes each entry; may be nil
 	spacing time.Duration                  // see Boundary.EntrySpacing
+	syncing func() bool                    // reports whether the disk is busy with an earlier entry
 	notify  chan struct{}
 	wg      sync.WaitGroup
 
@@ -65,11 +69,12 @@ type groupCommit struct {
 		queue  []*proposal
 		bytes  int
 		atWork int
+		tookAt time.Time // of the latest entry
 	}
 }
 
 func newGroupCommit(target int, build func([][]byte) []byte, apply func([]byte, time.Duration) raft.ApplyFuture) *groupCommit {
-	return &groupCommit{apply: apply, build: build, target: target, notify: make(chan struct{}, 1)}
+	return &groupCommit{apply: apply, build: build, target: target, syncing: func() bool { return false }, notify: make(chan struct{}, 1)}
 }
 
 func (g *groupCommit) wake() { loop.Poke(g.notify) }
@@ -86,8 +91,11 @@ func (g *groupCommit) propose(ctx context.Context, command []byte, leave func())
 	}
 	g.mu.queue = append(g.mu.queue, p)
 	g.mu.bytes += len(command)
+	news := len(g.mu.queue) == 1 || g.mu.bytes >= g.target
 	g.mu.Unlock()
-	g.wake()
+	if news {
+		g.wake()
+	}
 	select {
 	case r := <-p.done:
 		return r.result, r.err
@@ -109,36 +117,50 @@ func (g *groupCommit) propose(ctx context.Context, command []byte, leave func())
 
 // run builds entries until ctx ends. Commands that are still queued then fail with why.
 func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
-	var spaced <-chan time.Time
-	for due := false; ; {
-		if ctx.Err() == nil { // stop at once, because a later leader's stamps may be ahead of ours
-			if batch := g.take(due); len(batch) > 0 {
+	defer g.close(why)
+	for ctx.Err() == nil { // stop at once, because a later leader's stamps may be ahead of ours
+		var due <-chan time.Time
+		switch wait, ok := g.untilNext(); {
+		case ok && wait <= 0:
+			if batch := g.take(); len(batch) > 0 {
 				g.submit(batch)
-				if g.spacing > 0 {
-					due, spaced = false, time.After(g.spacing)
-				}
-				continue
 			}
+			continue
+		case ok:
+			due = time.After(wait)
 		}
 		select {
 		case <-g.notify:
-		case <-spaced:
-			due = true
+		case <-due:
 		case <-ctx.Done():
-			g.close(why)
-			return
 		}
 	}
 }
 
-// take removes the commands of the next entry from the queue, or nothing if it is not time for one. A command past its deadline is
-// dropped here, the last moment at which that is certain.
-func (g *groupCommit) take(due bool) []*proposal {
+// untilNext returns the time until the next entry is due. ok is false if it must wait for a command or a result.
+func (g *groupCommit) untilNext() (wait time.Duration, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.atWork >= entriesAtMost || g.mu.atWork >= entriesAtWork && g.mu.bytes < g.target && !due {
-		return nil
+	switch {
+	case len(g.mu.queue) == 0 || g.mu.atWork >= entriesAtMost:
+		return 0, false
+	case g.mu.atWork == 0 || g.mu.bytes >= g.target:
+		return 0, true
+	case g.mu.atWork >= entriesAtWork:
+		return g.spacing - time.Since(g.mu.tookAt), g.spacing > 0
+	case g.spacing > 0: // uploads run side by side, and cost far more time than CPU
+		return 0, true
+	case g.syncing():
+		return patience, true
 	}
+	return patience - time.Since(g.mu.tookAt), true
+}
+
+// take removes the commands of the next entry from the queue. A command past its deadline is dropped here, the last
+// moment at which that is certain.
+func (g *groupCommit) take() []*proposal {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	var batch []*proposal
 	size, n := 0, 0
 	for _, p := range g.mu.queue {
@@ -169,6 +191,7 @@ func (g *groupCommit) take(due bool) []*proposal {
 	}
 	if len(batch) > 0 {
 		g.mu.atWork++
+		g.mu.tookAt = time.Now()
 	}
 	return batch
 }
@@ -239,6 +262,13 @@ func (g *groupCommit) close(why *ProposeError) {
 		}
 	}
 	g.mu.queue, g.mu.bytes = nil, 0
+}
+
+// entryFollows reports whether the end of the one entry in flight will start the next.
+func (g *groupCommit) entryFollows() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.mu.queue) > 0 && g.mu.atWork == 1
 }
 
 // idle reports whether no command is queued or in flight.

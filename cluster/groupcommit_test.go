@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -82,9 +83,10 @@ func TestIdleLeaderSendsAtOnceAndABusyOneGathers(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		for i := range entriesAtWork { // each goes out without any wait
+		for i := range entriesAtWork { // each goes out without any wait, because the one before takes long
 			propose()
 			require.Len(t, futures, i+1)
+			time.Sleep(patience)
 		}
 		for range 5 { // then they gather
 			propose()
@@ -113,6 +115,32 @@ func TestIdleLeaderSendsAtOnceAndABusyOneGathers(t *testing.T) {
 			require.True(t, seen[fmt.Sprintf("entry4/%d", i)], "each has its own result")
 		}
 	})
+}
+
+func TestCommandsGatherBehindOneEntryUnlessOnlyTheFollowersAreSlow(t *testing.T) {
+	for name, c := range map[string]struct {
+		takes   time.Duration
+		syncing bool
+		entries int
+	}{
+		"a fast commit":     {time.Millisecond, false, 1},
+		"a slow disk":       {20 * time.Millisecond, true, 1},
+		"distant followers": {20 * time.Millisecond, false, entriesAtWork},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g, futures := fakeGatherer(10_000)
+			g.syncing = func() bool { return c.syncing }
+			go g.run(t.Context(), notCommitted(ReasonNoLeader, nil))
+			for range 20 {
+				go g.propose(t.Context(), []byte("x"), func() {})
+				time.Sleep(c.takes / 20)
+			}
+			assert.Len(t, futures, c.entries, name)
+			for synctest.Wait(); !g.idle(); synctest.Wait() {
+				(<-futures).commit()
+			}
+		})
+	}
 }
 
 func TestFullEntriesDoNotWait(t *testing.T) {
@@ -153,6 +181,7 @@ func TestDeadlineBeforeApplyIsCertainAndAfterItIsNot(t *testing.T) {
 		var taken []chan *ProposeError
 		for range entriesAtWork {
 			taken = append(taken, propose(time.Second))
+			time.Sleep(patience)
 		}
 		waiting := propose(time.Second)
 		time.Sleep(2 * time.Second)
@@ -186,7 +215,7 @@ func TestQueuedProposalsFailDefinitelyWhenTheTenureEnds(t *testing.T) {
 				_, err := g.propose(t.Context(), []byte("x"), func() {})
 				out <- err
 			}()
-			synctest.Wait()
+			time.Sleep(2 * patience)
 		}
 		cancel()
 		synctest.Wait()

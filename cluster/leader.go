@@ -60,7 +60,7 @@ func (t *leaderTerm) commitBarrier(ctx context.Context) (replica.Position, error
 
 // watch follows one instance until it is replaced or the cluster closes.
 func (c *Cluster) watch(in *raftInstance) {
-	tick := time.NewTicker(100 * time.Millisecond) // a fallback, because Raft may drop observations
+	tick := time.NewTicker(time.Second) // a fallback, because Raft may drop observations
 	defer tick.Stop()
 	for {
 		c.updateView(in)
@@ -166,7 +166,7 @@ func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
 		return in.raft.Apply(data, timeout)
 	})
 	in.trans.Pace.Reset()
-	t.commits.pace, t.commits.spacing = in.trans.Pace, c.cfg.Boundary.EntrySpacing()
+	t.commits.pace, t.commits.spacing, t.commits.syncing = in.trans.Pace, c.cfg.Boundary.EntrySpacing(), c.replica.Log.Unsynced
 	return t
 }
 

@@ -91,9 +91,9 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	if t == nil {
 		return nil, ErrNoLeader
 	}
-	for !t.heardQuorum(came) {
+	for heard := t.trans.Contacts.News.Wait(); !t.heardQuorum(came); heard = t.trans.Contacts.News.Wait() {
 		select {
-		case <-time.After(10 * time.Millisecond):
+		case <-heard:
 		case <-t.ctx.Done():
 			return nil, ErrNoLeader
 		case <-ctx.Done():

@@ -178,10 +178,14 @@ func (c *Cluster) leaderReadIndex(ctx context.Context) (uint64, error) {
 	}
 }
 
-func (c *Cluster) serveReadIndex(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+func (c *Cluster) serveReadIndex(ctx context.Context, from string, _ []byte) ([]byte, error) {
 	index, err := c.leaderReadIndex(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if t := c.view.leaderTerm(); t != nil { // the follower will wait until it has applied index
+		applied, term := c.replica.State.Applied()
+		t.trans.TellCommit(from, applied, term)
 	}
 	return binary.LittleEndian.AppendUint64(nil, index), nil
 }

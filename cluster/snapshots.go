@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/snapshot"
+	"penstock/internal/loop"
 	"penstock/internal/waitlock"
 )
 
@@ -22,32 +22,25 @@ type snapshotter struct {
 const (
 	snapshotLook    = 50 * time.Millisecond // the log keeps at least two such intervals of writes
 	snapshotTimeout = 10 * time.Minute
-	snapshotRetry   = 30 // seconds after one that failed
+	snapshotRetry   = 30 * time.Second // after one that failed
 )
 
 var errNoRoom = errors.New("no room for it")
 
-// run takes snapshots when they are due and replaces the Raft instance when an installation asks for it.
+// run takes snapshots when they are due.
 func (s *snapshotter) run(ctx context.Context) {
-	tick := time.NewTicker(snapshotLook)
-	defer tick.Stop()
-	var failed atomic.Int64 // time of the last failure, in Unix seconds
 	var rest quietLog
-	for {
-		select {
-		case <-tick.C:
-			if grown, due := s.replica.Log.Grown.Load(), s.interval(); grown < due && !rest.due(grown, s.replica.Log.Between.Load(), s.replica.Log.Payload.Load(), due) || time.Now().Unix()-failed.Load() < snapshotRetry || !s.mu.TryLock() {
-				continue
-			}
-			s.life.wg.Go(func() { // beside the loop: a large state takes its time, and a rebuild must not wait for it
-				defer s.mu.Unlock()
-				if err := s.take(); err != nil && ctx.Err() == nil {
-					failed.Store(time.Now().Unix())
-					s.logger.Warn("snapshot", "error", err)
-				}
-			})
-		case <-ctx.Done():
-			return
+	log := s.replica.Log
+	for range loop.Changes(ctx, snapshotLook, time.Second, s.view.applied.Wait) {
+		grown, due := log.Grown.Load(), s.interval()
+		if s.view.instance() == nil || grown < due && !rest.due(grown, log.Between.Load(), log.Payload.Load(), due) || !s.mu.TryLock() {
+			continue
+		}
+		err := s.take()
+		s.mu.Unlock()
+		if err != nil && ctx.Err() == nil {
+			s.logger.Warn("snapshot", "error", err)
+			loop.Sleep(ctx, snapshotRetry)
 		}
 	}
 }

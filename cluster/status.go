@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"math"
 	"strings"
 	"time"
 )
@@ -135,4 +136,13 @@ func (c *Cluster) GossipAddr() string { return c.net.gossipAddr }
 func (c *Cluster) ClusterID() (id [16]byte, ok bool) {
 	id = c.replica.ClusterID()
 	return id, id != [16]byte{}
+}
+
+// Replicated returns the last index that the followers in step with this leader have. On a follower it returns
+// math.MaxUint64.
+func (c *Cluster) Replicated() uint64 {
+	if t := c.view.leaderTerm(); t != nil {
+		return t.trans.Replicated()
+	}
+	return math.MaxUint64
 }

@@ -166,3 +166,21 @@ func TestANodeThatWasAwayIsSentEntriesAsSoonAsItIsBack(t *testing.T) {
 		require.Less(t, took, 2*time.Second)
 	})
 }
+
+func TestAReadAtAFollowerDoesNotWaitForRaftsNewsOfTheCommit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.Timers.Commit = 2 * time.Second
+		}
+		startAll(nodes)
+		time.Sleep(10 * time.Second)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "news")
+		follower, began := followerOf(nodes, leader), time.Now()
+		_, err := follower.c.ReadIndex(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, follower.sm.commands(), "news")
+		require.Less(t, time.Since(began), time.Second)
+	})
+}

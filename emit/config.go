@@ -35,13 +35,11 @@ type Config struct {
 	MaxWaiting int
 	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
-	// Outcomes are proposed after OutcomeLinger (default 3 ms), or as soon as OutcomeBatch of them (default
-	// 1024) are waiting.
-	OutcomeLinger time.Duration
-	OutcomeBatch  int
-	// OutcomeInterval is the minimum time between a busy emitter's proposals, unless it is blocked on one. A
-	// crash repeats the deliveries of this interval. Default 50 ms.
-	OutcomeInterval time.Duration
+	// Outcomes are proposed after OutcomeInterval (default 50 ms), so a crash repeats the deliveries of that time. They
+	// go after OutcomeLinger (default 3 ms) if the emitter waits for one, and at once if there are OutcomeBatch of them
+	// (default 1024).
+	OutcomeInterval, OutcomeLinger time.Duration
+	OutcomeBatch                   int
 	// Grace is how long attempts in flight may continue after Run is cancelled (default 2 s). They are then
 	// aborted and not counted. HandoverGrace replaces it if the cause is ErrHandover, so that the next Run
 	// need not repeat slow requests (default 10 s). Drain is the time allowed after that for committing

@@ -17,7 +17,7 @@ import (
 // idleRunner returns a runner without a loop, so that a test can take its steps one by one.
 func (w *harness) idleRunner(cfg Config) *runner {
 	r := newRunner(w.t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)})
-	w.t.Cleanup(func() { r.cutOff(); r.stopWrites(); r.reader.close() })
+	w.t.Cleanup(func() { r.cutOff(); r.stopWrites(); r.reader.close(); r.attempts.Close() })
 	return r
 }
 
@@ -238,7 +238,7 @@ func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 				change(r)
 				giveUp(r, time.Now())
 				require.Equal(t, name == "", bs.backlog, name)
-				r.attempts.Wait()
+				r.attempts.Close()
 				require.Empty(t, w.order())
 			})
 		}

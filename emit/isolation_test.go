@@ -245,6 +245,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 			cancel()
 			require.NoError(t, <-ended)
 			r.reader.close()
+			r.attempts.Close()
 			r.outbox.running.Wait()
 			r.letters.running.Wait()
 			require.Zero(t, r.memory.loaded)

@@ -25,13 +25,11 @@ type outbox struct {
 	running  sync.WaitGroup
 	done     chan error // the end of a proposal
 
-	queued     []report
-	since      time.Time // when the oldest of them began to wait
-	awaited    int       // queued reports that the emitter is waiting for
-	proposing  []report
-	proposedAt time.Time // when the last proposal began
-	busy       bool      // the last proposal covered many deliveries
-	lastErr    error     // of a proposal that was cancelled
+	queued    []report
+	since     time.Time // when the oldest of them began to wait
+	awaited   int       // queued reports that the emitter is waiting for
+	proposing []report
+	lastErr   error // of a proposal that was cancelled
 }
 
 // report holds outcomes of one batch that must be committed in the same proposal.
@@ -92,24 +90,18 @@ func (o *outbox) uncommitted() (n int) {
 	return n
 }
 
-// An emitter counts as busy if its last proposal covered at least busyDeliveries deliveries.
-const busyDeliveries = 16
-
 // due returns when a partly filled outbox must be proposed. ok is false if it is empty or a proposal is running.
 //
-// Every command costs each node an fsync, so a busy emitter spaces out its proposals. It does not do so while it
-// is waiting for an outcome to commit, such as an announcement or an outcome that frees a lane.
+// Every command costs each node an fsync, so outcomes gather. They gather only briefly if the emitter is waiting for
+// one of them, such as an announcement or an outcome that frees a lane.
 func (o *outbox) due() (at time.Time, ok bool) {
 	if o.proposing != nil || len(o.queued) == 0 {
 		return time.Time{}, false
 	}
-	at = o.since.Add(o.cfg.OutcomeLinger)
-	if o.busy && o.awaited == 0 {
-		if apart := o.proposedAt.Add(o.cfg.OutcomeInterval); apart.After(at) {
-			return apart, true
-		}
+	if o.awaited > 0 {
+		return o.since.Add(o.cfg.OutcomeLinger), true
 	}
-	return at, true
+	return o.since.Add(o.cfg.OutcomeInterval), true
 }
 
 // flush starts a proposal if the outbox is full or due, or with hurry. The proposal is repeated until ctx ends.
@@ -120,21 +112,18 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	}
 	n := o.nextSize()
 	o.proposing, o.queued = o.queued[:n:n], o.queued[n:]
-	o.since, o.proposedAt = now, now
+	o.since = now
 	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
 	// stores a bit for each of the others.
 	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.bs.first, b.bs.first) })
-	deliveries := 0
-	var outcomes []Outcome
+	outcomes := make([]Outcome, 0, n)
 	for i := range o.proposing {
 		rep := &o.proposing[i]
 		outcomes = append(outcomes, rep.outcomes...)
-		deliveries += max(1, rep.n)
 		if awaited(rep.kind) {
 			o.awaited--
 		}
 	}
-	o.busy = deliveries >= busyDeliveries
 	o.running.Go(func() { o.done <- o.propose(ctx, outcomes) })
 }
 

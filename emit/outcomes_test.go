@@ -52,7 +52,7 @@ func TestBusyEmitterSpacesItsProposals(t *testing.T) {
 	})
 }
 
-func TestAQuietEmitterCommitsEachOutcomeAtOnce(t *testing.T) {
+func TestAQuietEmitterGathersItsOutcomesFor50Milliseconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, p := newHarness(t), &proposals{}
 		p.watch(w)
@@ -61,24 +61,12 @@ func TestAQuietEmitterCommitsEachOutcomeAtOnce(t *testing.T) {
 			w.add(1 + i%5)
 			time.Sleep(10 * time.Millisecond)
 		}
-		// A burst makes the emitter busy. An outcome just after it waits at most the gap between proposals. Later
-		// outcomes do not wait.
-		for range 30 {
-			w.add(1)
-		}
-		time.Sleep(10 * time.Millisecond)
-		w.add(1)
-		time.Sleep(100 * time.Millisecond)
-		w.add(1)
 		time.Sleep(time.Second)
 		noError(t, stop)
-		require.Len(t, w.outcomes, 132)
-		for i := range 100 {
-			require.Less(t, p.at[i]-w.sends[i].at, 5*time.Millisecond)
-		}
-		last := len(p.at) - 1
-		require.InDelta(t, 0.045, (p.at[last-1] - w.sends[130].at).Seconds(), 0.01)
-		require.Less(t, p.at[last]-w.sends[131].at, 5*time.Millisecond)
+		require.Len(t, w.outcomes, 100)
+		require.InDelta(t, 19, len(p.at), 2)
+		require.Equal(t, 50*time.Millisecond, p.at[0]-w.sends[0].at)
+		require.LessOrEqual(t, p.at[len(p.at)-1]-w.sends[99].at, 50*time.Millisecond)
 	})
 }
 

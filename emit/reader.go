@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
+
+	"penstock/internal/loop"
 )
 
 // reader reads batches from the Source: ahead in log order, one at a time, and again after they were dropped from
@@ -15,7 +16,7 @@ type reader struct {
 	log     *slog.Logger
 	ctx     context.Context
 	cancel  context.CancelFunc
-	running sync.WaitGroup
+	running *loop.Workers
 	done    chan *readDone // has room for one read ahead and one from the spill
 
 	after     uint64 // the last sequence number that the loop has taken
@@ -33,7 +34,7 @@ type readDone struct {
 
 // newReader returns a reader that stops reading when ctx ends.
 func newReader(ctx context.Context, source Source, log *slog.Logger) *reader {
-	r := &reader{source: source, log: log, done: make(chan *readDone, 2)}
+	r := &reader{source: source, log: log, running: loop.NewWorkers(1), done: make(chan *readDone, 2)}
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r
 }
@@ -41,7 +42,7 @@ func newReader(ctx context.Context, source Source, log *slog.Logger) *reader {
 // close cancels the reads and waits for them.
 func (r *reader) close() {
 	r.cancel()
-	r.running.Wait()
+	r.running.Close()
 }
 
 func (r *reader) stopped() bool { return r.ctx.Err() != nil }

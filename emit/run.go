@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 )
 
 // Run delivers for one emitter until ctx ends or the emitter has a new epoch. It pauses while the lease is
@@ -40,7 +40,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 }
 
 // runner is the state of one Run. The loop goroutine owns all fields except channels, contexts and
-// interfaces. Short-lived goroutines do the blocking work: the attempts, and at most two reads, one proposal
+// interfaces. Other goroutines do the blocking work: the attempts, and at most two reads, one proposal
 // and one dead-letter write. They report through buffered channels, so their sends never block.
 type runner struct {
 	cfg   Config
@@ -57,7 +57,7 @@ type runner struct {
 	cutOff     context.CancelFunc
 	writeCtx   context.Context // of proposals and dead letters
 	stopWrites context.CancelFunc
-	attempts   sync.WaitGroup
+	attempts   *loop.Workers
 	results    chan attemptDone
 
 	// the unresolved batches
@@ -104,6 +104,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		meter:     newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:       logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
 		memory:    memory{limit: cfg.MemoryBytes},
+		attempts:  loop.NewWorkers(min(cfg.Emitter.Concurrency, 16)),
 		results:   make(chan attemptDone, cfg.Emitter.Concurrency),
 		lanes:     newLanes(cfg.Order),
 		sched:     schedule{slots: cfg.Emitter.Concurrency},

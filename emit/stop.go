@@ -95,7 +95,7 @@ func (r *runner) reportUnwritten() {
 func (r *runner) waitAttempts() {
 	ended := make(chan struct{})
 	go func() {
-		r.attempts.Wait()
+		r.attempts.Close()
 		close(ended)
 	}()
 	timer := time.NewTimer(stuckWait)

@@ -1,6 +1,10 @@
 package fsm
 
-import "penstock/fsm/command"
+import (
+	"math"
+
+	"penstock/fsm/command"
+)
 
 // openBatch counts the events since the last cut. since is the stamp of the first one.
 type openBatch struct {
@@ -17,6 +21,7 @@ func (s *state) cutOpen(e *emitter) {
 	s.mark(e.rowProgress)
 	e.cut += e.open.events
 	e.open = openBatch{}
+	s.entry.news.work(e)
 }
 
 // due reports whether the open batch is past its linger time.
@@ -45,6 +50,7 @@ func (s *state) gatherSingles(e *emitter, count uint64) {
 	s.cutOpen(e)
 	s.mark(e.batches.add(e, e.cut+1, 1, count))
 	e.cut += count
+	s.entry.news.work(e)
 }
 
 // single reports whether every event is its own batch.
@@ -107,17 +113,21 @@ func (s *state) tick(command.Tick) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// TickDue reports whether any open batch is overdue at stamp, or an emitter has drained.
-// The leader then proposes a Tick.
-func (m *Machine) TickDue(stamp int64) bool {
+// NextTick returns the stamp from which on an open batch is overdue, or 0 if an emitter has drained. The leader then
+// proposes a Tick. It returns math.MaxInt64 if nothing waits for one.
+func (m *Machine) NextTick() int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+	next := int64(math.MaxInt64)
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
-			if e.due(stamp) || e.drained(m.mu.state) {
-				return true
+			if e.drained(m.mu.state) {
+				return 0
+			}
+			if e.open.events > 0 {
+				next = min(next, e.open.since+int64(e.spec.Batch.Linger))
 			}
 		}
 	}
-	return false
+	return next
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"penstock/fsm/internal/wire"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
 
@@ -35,8 +36,9 @@ type channel struct {
 	entry      uint64
 	entryPoint point
 
-	offsetEdits uint64  // for OffsetsVersion; also outside the replicated state
-	written     written // likewise
+	offsetEdits    uint64      // for OffsetsVersion; also outside the replicated state
+	written        written     // likewise
+	batchesChanged loop.Signal // likewise
 
 	rowSpec, rowTally, rowGenerations, rowRetired string
 }

@@ -15,12 +15,13 @@ func (m *Machine) Checkpoint() error {
 	return m.checkpointLocked()
 }
 
-// CheckpointDue reports whether half of Config.DirtyBytes has changed. Calling Checkpoint from another
-// goroutine at that point saves Apply from waiting for the disk.
+// CheckpointDue reports whether an eighth of Config.DirtyBytes has changed. Calling Checkpoint from another
+// goroutine at that point saves Apply from waiting for the disk. It also saves memory, because a checkpoint holds
+// several copies of its rows.
 func (m *Machine) CheckpointDue() bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.mu.weight >= m.cfg.DirtyBytes/2
+	return m.mu.weight >= m.cfg.DirtyBytes/8
 }
 
 // Unsaved estimates the bytes that the next checkpoint will write.
@@ -69,10 +70,11 @@ func (s *state) takeUnsaved() (head, []Row) {
 	}
 	slices.Sort(keys)
 	rows := make([]Row, 0, len(keys))
+	value, exists := []byte{}, false
 	for _, key := range keys {
 		r := Row{Table: key[0], Key: []byte(key[1:])}
-		if value, ok := s.appendRow([]byte{}, key); ok {
-			r.Value = value
+		if value, exists = s.appendRow(value[:0], key); exists {
+			r.Value = append([]byte{}, value...) // never nil, which would delete the row
 		}
 		rows = append(rows, r)
 	}

@@ -8,26 +8,26 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindClusterInit:   {rule: apply((*state).initCluster)},
 	command.KindChannelPut:    {rule: apply((*state).putChannel)},
 	command.KindChannelDelete: {rule: apply((*state).deleteChannel)},
-	command.KindTick:          {rule: apply((*state).tick)},
+	command.KindTick:          {rule: apply((*state).tick), routine: true},
 	command.KindAssign:        {rule: apply((*state).assign)},
-	command.KindOutcomes:      {rule: apply((*state).applyOutcomes), heavy: true},
-	command.KindCarry:         {rule: apply((*state).applyCarry)},
-	command.KindAuditIntent:   {rule: apply((*state).applyIntent)},
-	command.KindAuditOutcome:  {rule: apply((*state).applyAuditOutcome)},
+	command.KindOutcomes:      {rule: apply((*state).applyOutcomes), heavy: true, routine: true},
+	command.KindCarry:         {rule: apply((*state).applyCarry), routine: true},
+	command.KindAuditIntent:   {rule: apply((*state).applyIntent), routine: true},
+	command.KindAuditOutcome:  {rule: apply((*state).applyAuditOutcome), routine: true},
 	command.KindFeature:       {rule: applyOrStop((*state).raiseFeature)},
 	command.KindEmitterPause:  {rule: apply((*state).pause)},
-	command.KindReplayClaim:   {rule: apply((*state).claimLetters)},
-	command.KindReplayRelease: {rule: apply((*state).releaseLetters)},
-	command.KindDiscard:       {rule: apply((*state).discard)},
-	command.KindYield:         {rule: apply((*state).yield)},
+	command.KindReplayClaim:   {rule: apply((*state).claimLetters), routine: true},
+	command.KindReplayRelease: {rule: apply((*state).releaseLetters), routine: true},
+	command.KindDiscard:       {rule: apply((*state).discard), routine: true},
+	command.KindYield:         {rule: apply((*state).yield), routine: true},
 	command.KindHandover:      {rule: apply((*state).handover)},
 	command.KindDedupBound:    {rule: apply((*state).boundDedup), needs: feature{level: levelDedupBound, name: "the dedup bound"}},
 	command.KindJobStart:      {rule: apply((*state).startJob), needs: feature{level: 4, name: "a replay job"}},
 	command.KindJobControl:    {rule: apply((*state).controlJob), needs: feature{level: 4, name: "a replay job"}},
-	command.KindJobProgress:   {rule: apply((*state).advanceJob), needs: feature{level: 4, name: "a replay job"}, heavy: true},
-	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), needs: feature{level: 4, name: "a batch of a source"}},
+	command.KindJobProgress:   {rule: apply((*state).advanceJob), needs: feature{level: 4, name: "a replay job"}, heavy: true, routine: true},
+	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), needs: feature{level: 4, name: "a batch of a source"}, routine: true},
 	command.KindSourceForget:  {rule: apply((*state).forgetSource), needs: feature{level: 4, name: "the cleanup of a source"}},
-	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), needs: feature{level: 4, name: "filtering"}, heavy: true},
+	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), needs: feature{level: 4, name: "filtering"}, heavy: true, routine: true},
 	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes), needs: feature{level: 5, name: "the list of removed nodes"}},
 	command.KindSourceGap:     {rule: apply((*state).openGap), needs: feature{level: 5, name: "the gap of a source"}},
 	command.KindGapDecision:   {rule: apply((*state).decideGap), needs: feature{level: 5, name: "the gap of a source"}},
@@ -38,6 +38,8 @@ type commandDef struct {
 	rule
 	needs feature // zero for the commands of level 1; never changes after a release
 	heavy bool    // the command's size counts towards the next checkpoint
+	// routine commands come with the traffic. Any other counts as a change of the setup, and wakes every emitter.
+	routine bool
 }
 
 // rule applies a decoded command. Build it with apply or applyOrStop.
@@ -90,6 +92,9 @@ func (s *state) applyCommand(out, b []byte) ([]byte, error) {
 	}
 	if def.heavy {
 		s.weight += int64(len(b))
+	}
+	if !def.routine {
+		s.entry.news.setup = true
 	}
 	return def.run(s, out, c)
 }

@@ -98,3 +98,19 @@ func (m *Machine) Horizon() uint64 {
 	defer m.mu.RUnlock()
 	return m.mu.horizon
 }
+
+// Passed returns the index below which the running emitters of a node have no pending event. It is at most the applied
+// index.
+func (m *Machine) Passed(node string) uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	passed := m.mu.index
+	for _, c := range m.mu.order {
+		for _, e := range c.emitters {
+			if e.frontier() < c.seq && e.owner == node && !e.paused {
+				passed = min(passed, e.need.index)
+			}
+		}
+	}
+	return passed
+}

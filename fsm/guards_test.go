@@ -51,7 +51,7 @@ func TestADrainingEmitterStaysWhileAnythingNeedsIt(t *testing.T) {
 		}
 		r.spec.Draining = true
 		r.setFilter("")
-		require.Equal(t, c.stays, !r.reopen().TickDue(r.stamp), "%+v", c)
+		require.Equal(t, c.stays, r.reopen().NextTick() > r.stamp, "%+v", c)
 		r.apply(command.Tick{})
 		require.Equal(t, c.stays, len(r.m.Emitters()) == 1, "%+v", c)
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 )
 
 // Config configures a Machine. The zero value is valid.
@@ -24,14 +25,15 @@ type Machine struct {
 	cfg   Config
 	store Store
 
+	applied, setup loop.Signal // see signals.go
+
 	// storeMu is held while the store is written or a view of it is opened. It is taken before mu.
 	storeMu sync.Mutex
 
 	mu struct {
 		sync.RWMutex
 		*state
-		changed chan struct{} // closed at the next change; nil without waiters
-		err     error         // the first failure; final
+		err error // the first failure; final
 	}
 }
 
@@ -83,6 +85,8 @@ func (m *Machine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 }
 
 func (m *Machine) apply(index, term uint64, data []byte) (results [][]byte, heavy bool, err error) {
+	var changed news
+	defer func() { m.announce(changed) }() // after the unlock, or the readers would wake only to wait for it
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.err != nil {
@@ -99,9 +103,8 @@ func (m *Machine) apply(index, term uint64, data []byte) (results [][]byte, heav
 	if err != nil {
 		return nil, false, m.failLocked(fmt.Errorf("apply entry %d: %w", index, err))
 	}
-	if m.mu.changed != nil {
-		close(m.mu.changed)
-		m.mu.changed = nil
+	if changed = s.entry.news; changed.setup {
+		changed = s.everything()
 	}
 	return results, s.weight >= m.cfg.DirtyBytes, nil
 }
@@ -166,15 +169,4 @@ func (m *Machine) Err() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.err
-}
-
-// Changed returns a channel that is closed once the next entry is applied. To avoid missing a change, call it
-// before reading the state.
-func (m *Machine) Changed() <-chan struct{} {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.mu.changed == nil {
-		m.mu.changed = make(chan struct{})
-	}
-	return m.mu.changed
 }

@@ -140,6 +140,7 @@ func (*driver) learnNothing([][]byte) {}
 func (d *driver) n(lo, hi int, what string) int { return rapid.IntRange(lo, hi).Draw(d.T, what) }
 
 func (d *driver) step() {
+	defer watchSignals(d.T, d.m)()
 	switch d.n(0, 9, "time") {
 	case 0:
 		d.stamp += int64(d.n(0, 100, "seconds")) * second

@@ -52,6 +52,7 @@ func (c *channel) retireDrained(s *state) {
 			s.retireEmitter(c, e)
 			s.dropCarried(c, 1, c.seq)
 			s.mark(c.rowSpec)
+			s.entry.news.setup = true
 		}
 	}
 }
@@ -93,6 +94,7 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 	}
 	r.filtered += s.resolveAll(e, from, v.Last)
 	r.decided = v.Last
+	s.entry.news.work(e)
 	r.failed = append(r.failedIn(e.low+1, v.Last), v.Failed...)
 	if len(r.old) > 0 && r.old[0].last == v.Last {
 		r.old = slices.Delete(r.old, 0, 1)

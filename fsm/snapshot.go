@@ -142,15 +142,12 @@ func (m *Machine) Restore(r io.Reader) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.announce(m.mu.everything())
 	m.mu.state = s
 	if mutant.On(mutant.DedupNotInSnapshot) {
 		for _, c := range s.channels {
 			s.uncountDedup(c)
 		}
-	}
-	if m.mu.changed != nil {
-		close(m.mu.changed)
-		m.mu.changed = nil
 	}
 	return nil
 }

@@ -68,6 +68,7 @@ type entryState struct {
 	requests int    // request commands so far
 	ordinal  uint32 // of the next event
 	rejects  *EntryRejects
+	news     news
 }
 
 func newState() *state {

@@ -123,7 +123,7 @@ func TestASnapshotOfSeveralBlocksIsWrittenWholeOrFails(t *testing.T) {
 
 	changed := r.m.Changed()
 	require.NoError(t, r.m.Restore(&b))
-	require.Panics(t, func() { close(r.m.mu.changed) }, "the next waiter gets a new channel")
+	require.False(t, fired(r.m.Changed()), "the next waiter gets a new channel")
 	<-changed
 }
 
@@ -164,9 +164,9 @@ func checkDamagedRow(t *testing.T, store *memStore, key string) {
 	require.ErrorContains(t, open(func(rows map[string][]byte) { rows[string(rune(tableEnd))+key[1:]] = value }), "no such table")
 }
 
-func TestACheckpointIsDueAfterHalfOfTheAllowedChanges(t *testing.T) {
+func TestACheckpointIsDueAfterAnEighthOfTheAllowedChanges(t *testing.T) {
 	r, e, at := carryRig(t)
-	r.m.cfg.DirtyBytes = 4 * entryWeight
+	r.m.cfg.DirtyBytes = 16 * entryWeight
 	require.NoError(t, r.m.Checkpoint())
 	for _, due := range []bool{false, false, true} {
 		require.Equal(t, due, r.m.CheckpointDue())

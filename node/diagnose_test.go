@@ -254,7 +254,7 @@ func TestAnEmitterThatCannotStartSaysWhy(t *testing.T) {
 
 func TestHistorySurvivesARestartAndShowsItsGap(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
-		time.Sleep(10 * time.Second)
+		time.Sleep(10500 * time.Millisecond) // so that no sample falls between a delivery and its outcome
 		for range 35 {
 			in.send(20, "order.paid")
 		}

@@ -208,7 +208,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
-		Admit: peers.Admit, Holders: peers.Holders, RemovedNodes: n.machine.RemovedNodes,
+		Admit: peers.Admit, Holders: peers.Holders, RemovedNodes: n.machine.RemovedNodes, OwnersWithWork: n.machine.OwnersWithWork,
 		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: storage.InitCommand, ReportExtra: n.report,
 		SnapshotRoom: n.storage.SpaceForState, Lock: n.storage.Lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
@@ -368,6 +368,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { ticker.Run(ctx) })
 	wg.Go(func() { n.storage.Run(ctx) })
 	wg.Go(func() { n.storage.AuditRecoveries(ctx, n.audit, n.cluster.IsLeader) })
+	wg.Go(func() { n.trimCaches(ctx) })
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.recordRemovals(ctx) })

@@ -105,7 +105,7 @@ func (r *running) awaitReady() *running {
 	t := r.t
 	select {
 	case info := <-r.ready:
-		require.Equal(t, "n1", info.NodeID)
+		require.Equal(t, r.cfg.Node.ID, info.NodeID)
 		require.Equal(t, r.cfg.Node.HTTP, info.HTTP)
 		require.NotNil(t, info.Progress)
 	case err := <-r.done:

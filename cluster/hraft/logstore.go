@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/internal/loop"
 	"penstock/internal/mutant"
 )
 
@@ -63,6 +64,7 @@ type LogStore struct {
 	Leads func() bool
 
 	abandoned atomic.Bool
+	stored    loop.Signal
 }
 
 // NewLogStore wraps a log for Raft.
@@ -106,7 +108,19 @@ func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 		s.Payload.Add(int64(sizeOf(entries)))
 		s.Grown.Add(s.SizeFrom(entries[0].Index))
 	}
+	s.stored.Fire()
 	return nil
+}
+
+// Beyond returns a channel that is closed once the log no longer ends at index.
+func (s *LogStore) Beyond(index uint64) <-chan struct{} {
+	stored := s.stored.Wait()
+	if last, _ := s.LastIndex(); last == index {
+		return stored
+	}
+	already := make(chan struct{})
+	close(already)
+	return already
 }
 
 func (s *LogStore) begin() { s.Writing.Store(max(1, int64(time.Since(s.epoch)))) }

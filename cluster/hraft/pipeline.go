@@ -17,11 +17,19 @@ type pipeline struct {
 	answers chan raft.AppendFuture
 	done    chan struct{}
 	close   sync.Once
+
+	// See commits.go.
+	noticeDue chan struct{}
+	mu        sync.Mutex
+	progress  progress
 }
 
 func newPipeline(under raft.AppendPipeline, t *Transport, peer string) *pipeline {
 	p := &pipeline{AppendPipeline: under, t: t, peer: peer, answers: make(chan raft.AppendFuture, 1), done: make(chan struct{})}
-	go p.relay() // until Close, which Raft always calls
+	p.noticeDue = make(chan struct{}, 1)
+	t.pipelines.Store(p, nil)
+	go p.relay() // both run until Close, which Raft always calls
+	go p.sendNotices()
 	return p
 }
 
@@ -35,6 +43,9 @@ func (p *pipeline) relay() {
 				f = refusal{}
 			}
 			over := !f.Response().Success || f.Response().Term > f.Request().Term
+			if !over {
+				p.update(func(s *progress) { s.confirmed(f.Request()) })
+			}
 			select {
 			case p.answers <- f:
 			case <-p.done:
@@ -77,6 +88,7 @@ func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
 func (p *pipeline) Close() (err error) {
 	p.close.Do(func() {
 		close(p.done)
+		p.t.pipelines.Delete(p)
 		err = p.AppendPipeline.Close()
 	})
 	return err
@@ -84,6 +96,9 @@ func (p *pipeline) Close() (err error) {
 
 // AppendEntries implements raft.AppendPipeline.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if p.holdBack(args) {
+		return nil, nil // Raft ignores the future
+	}
 	p.t.bound(args)
 	p.t.paced(p.peer, args)
 	p.t.cut(args)
@@ -93,5 +108,6 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	if p.t.own.Silent() {
 		return nil, errSilent
 	}
+	p.update(func(s *progress) { s.sent(args) })
 	return p.AppendPipeline.AppendEntries(args, resp)
 }

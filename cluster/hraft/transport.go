@@ -37,19 +37,21 @@ const KeptConnections = 3
 //   - Traffic to a joining node is paced (pace.go), and payloads are read only when sent (lazy.go).
 //   - Entries for an unreachable peer wait until it answers a heartbeat (await).
 //   - A request or an answer whose term leaps is refused (leap.go).
+//   - A follower that waits for a commit learns of it at once, and an idle one gets few requests (commits.go).
 type Transport struct {
 	*raft.NetworkTransport
-	stream   *StreamLayer
-	maxBytes int
-	node     Node
-	own      OwnLog
-	Pace     *Pacer
-	Contacts contacts
-	incoming chan raft.RPC // from all connections, after the check of the sender
-	consumer chan raft.RPC
-	done     chan struct{}
-	close    sync.Once
-	wg       sync.WaitGroup
+	stream    *StreamLayer
+	maxBytes  int
+	node      Node
+	own       OwnLog
+	Pace      *Pacer
+	Contacts  contacts
+	pipelines sync.Map      // its keys are the open ones
+	incoming  chan raft.RPC // from all connections, after the check of the sender
+	consumer  chan raft.RPC
+	done      chan struct{}
+	close     sync.Once
+	wg        sync.WaitGroup
 }
 
 // Node is the transport's view of its node. The transport calls it from many goroutines.
@@ -74,6 +76,7 @@ type OwnLog interface {
 	Abandoned() bool
 	Durable() uint64
 	Unsynced() bool
+	Beyond(index uint64) <-chan struct{}
 	AwaitDurable(index uint64, done <-chan struct{}) error
 	Whole(e *raft.Log) (*raft.Log, error)
 }

@@ -79,7 +79,7 @@ func (s *Storage) Run(ctx context.Context) {
 func (s *Storage) checkpoints(ctx context.Context) {
 	last, late := time.Now(), postponed{}
 	s.keepStartReserve()
-	for range loop.Ticks(ctx, checkpointPoll) {
+	for range loop.Changes(ctx, checkpointPoll, lookEvery, s.Machine.Changed) {
 		s.reserveStateSpace()
 		if !s.Machine.CheckpointDue() && time.Since(last) < checkpointInterval {
 			continue

@@ -132,16 +132,15 @@ func (r *Runners) Run(ctx context.Context) {
 	}
 	defer r.leave(ctx)
 	for {
-		changed := r.deps.Machine.Changed()
+		changed := r.deps.Machine.SetupChanged()
 		r.reconcile(ctx)
 		select {
 		case <-changed:
 		case <-r.ended:
-		case <-time.After(restartPause):
 		case <-ctx.Done():
 			return
 		}
-		// Few entries change an owner, so check at most every 20 ms.
+		// Each round visits all emitters, so a series of changes shares one.
 		if !loop.Sleep(ctx, 20*time.Millisecond) {
 			return
 		}

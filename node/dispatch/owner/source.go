@@ -67,7 +67,7 @@ func (s *source) awaitBatch(ctx context.Context, after uint64) (fsm.Batch, error
 		return next, nil
 	}
 	for {
-		changed := s.machine.Changed()
+		changed := s.machine.BatchesChanged(s.ref.ChannelIndex)
 		if next, ok := s.nextBatch(after); ok {
 			return next, nil
 		}

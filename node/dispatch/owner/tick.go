@@ -10,7 +10,7 @@ import (
 	"penstock/internal/loop"
 )
 
-// tickInterval bounds how late a batch may be closed past its linger.
+// tickInterval is the least time between two looks for a due batch. So it bounds how late one may be closed.
 const tickInterval = 50 * time.Millisecond
 
 // Ticker proposes a tick when an open batch is past its linger time. It acts only on the leader.
@@ -21,15 +21,23 @@ type Ticker struct {
 	Logger   *slog.Logger
 }
 
-// Run checks every tickInterval until ctx ends.
+// Run works until ctx ends. It sleeps until the next entry while no batch is open.
 func (t *Ticker) Run(ctx context.Context) {
-	loop.Every(ctx, tickInterval, t.Logger, "commit tick", t.step)
+	failures := loop.Failures{Log: t.Logger, Action: "commit tick"}
+	for loop.Sleep(ctx, tickInterval) {
+		changed := t.Machine.Changed()
+		if early := time.Duration(t.Machine.NextTick() - t.Cluster.Now().UnixNano()); early > tickInterval {
+			loop.SleepOrWake(ctx, min(early-tickInterval, clockLook), changed)
+		} else if early <= 0 && t.IsLeader() {
+			failures.Note(ctx, t.tick(ctx))
+		}
+	}
 }
 
-func (t *Ticker) step(ctx context.Context) error {
-	if !t.IsLeader() || !t.Machine.TickDue(t.Cluster.Now().UnixNano()) {
-		return loop.ErrIdle
-	}
+// clockLook bounds a sleep, because the cluster's time can jump when a node first learns it.
+const clockLook = time.Second
+
+func (t *Ticker) tick(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_, err := command.Commit[command.PlainResult](ctx, t.Cluster, command.Tick{})

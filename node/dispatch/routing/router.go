@@ -29,7 +29,7 @@ import (
 const (
 	// roundPause separates the looks for work, because each commit costs every node an fsync.
 	roundPause = 5 * time.Millisecond
-	// idlePause is the wait after a failure, and while no emitter of this node has a filter.
+	// idlePause is the wait after a round without progress.
 	idlePause     = 100 * time.Millisecond
 	commitTimeout = 10 * time.Second
 	// rangesPerCommand keeps a command below 1 MiB, because a range takes at most two bytes per event.
@@ -84,13 +84,12 @@ func (r *Router) Run(ctx context.Context) {
 	defer rounds.Wait()
 	ended := make(chan struct{}, 1)
 	for ctx.Err() == nil {
-		changed := r.deps.Machine.Changed()
+		changed, setupChanged := r.deps.Machine.Changed(), r.deps.Machine.SetupChanged()
 		for c, filters := range r.due() {
 			c.start(ctx, &rounds, ended, func(ctx context.Context) (bool, error) { return r.round(ctx, filters) })
 		}
 		if len(r.channels) == 0 {
-			loop.Sleep(ctx, idlePause)
-			continue
+			changed = setupChanged
 		}
 		loop.Sleep(ctx, roundPause)
 		select {

@@ -62,9 +62,25 @@ func (c *cache) grow(e *Entry, bytes int64) {
 
 func (c *cache) evictLocked() {
 	for c.mu.size > c.limit {
-		oldest := c.mu.order.Back()
-		gone := c.mu.order.Remove(oldest).(*Entry)
-		delete(c.mu.byIdx, gone.Index)
-		c.mu.size -= gone.size
+		c.dropOldestLocked()
+	}
+}
+
+func (c *cache) dropOldestLocked() {
+	gone := c.mu.order.Remove(c.mu.order.Back()).(*Entry)
+	delete(c.mu.byIdx, gone.Index)
+	c.mu.size -= gone.size
+}
+
+// keptBytes of the entries that were used last stay in the cache, for tails and replays.
+const keptBytes = 16 << 20
+
+// Uncache frees the least recently used entries, as long as they are below index.
+func (r *Reader) Uncache(index uint64) {
+	c := r.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.mu.size > keptBytes && c.mu.order.Len() > 1 && c.mu.order.Back().Value.(*Entry).Index < index {
+		c.dropOldestLocked()
 	}
 }

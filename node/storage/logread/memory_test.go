@@ -37,3 +37,14 @@ func TestF14TheEntryCacheCountsWhatDecodedEventsKeep(t *testing.T) {
 	})
 	require.Less(t, kept, int64(limit*5/4))
 }
+
+func TestTheEntryCacheDropsOnlyWhatTheEmittersHavePassed(t *testing.T) {
+	r := New(nil, nil, 4*keptBytes)
+	for index := range uint64(40) {
+		r.cache.put(&Entry{Index: index, size: keptBytes / 10})
+	}
+	r.Uncache(5)
+	require.Len(t, r.cache.mu.byIdx, 35)
+	r.Uncache(40)
+	require.Len(t, r.cache.mu.byIdx, 10)
+}

@@ -23,6 +23,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -128,8 +129,13 @@ func (k *LogKeeper) Use(m *Metrics) { k.metrics = m }
 func (k *LogKeeper) Run(ctx context.Context) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
-	release := time.NewTicker(releaseEvery)
-	defer release.Stop()
+	var releases sync.WaitGroup
+	defer releases.Wait()
+	releases.Go(func() {
+		for range loop.Changes(ctx, releaseEvery, time.Minute, k.Machine.Changed) {
+			k.release(ctx)
+		}
+	})
 	hurry := time.NewTicker(tightEvery)
 	defer hurry.Stop()
 	failures := loop.Failures{Log: k.Logger, Action: "free log space"}
@@ -141,8 +147,6 @@ func (k *LogKeeper) Run(ctx context.Context) {
 			if stats := k.Log.Stats(); k.hurried(stats) {
 				failures.Note(ctx, k.free(ctx, stats, true))
 			}
-		case <-release.C:
-			k.release(ctx)
 		case <-ctx.Done():
 			return
 		}

@@ -1,0 +1,69 @@
+package hraft
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+)
+
+// confirmedUpTo9 returns a pipeline of term 3 whose peer has the entries up to 9, and knows the given commit index.
+func confirmedUpTo9(commit uint64, own OwnLog) *pipeline {
+	p := &pipeline{t: &Transport{own: own}, peer: "n2"}
+	p.t.pipelines.Store(p, nil)
+	q := &raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 8, PrevLogTerm: 2, Entries: []*raft.Log{{Index: 9, Term: 3}}, LeaderCommitIndex: commit}
+	p.progress.sent(q)
+	p.progress.confirmed(q)
+	return p
+}
+
+func TestANoticeCommitsOnlyWhatThePeerHasConfirmedInThisTerm(t *testing.T) {
+	p := confirmedUpTo9(8, nil)
+	p.t.TellCommit("n2", 9, 4)
+	p.t.TellCommit("n3", 9, 3)
+	p.t.TellCommit("n2", 8, 3)
+	_, due := p.nextNotice()
+	require.False(t, due, "an entry of a later leader, another node, and a known commit")
+
+	p.t.TellCommit("n2", 12, 3)
+	q, due := p.nextNotice()
+	require.True(t, due)
+	require.Equal(t, raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 9, PrevLogTerm: 3, LeaderCommitIndex: 9}, q)
+	_, due = p.nextNotice()
+	require.False(t, due)
+	require.EqualValues(t, 9, p.t.Replicated())
+}
+
+// growingLog gets its next entry after a time.
+type growingLog struct {
+	OwnLog
+	after time.Duration
+}
+
+func (l growingLog) Beyond(uint64) <-chan struct{} {
+	grown := make(chan struct{})
+	time.AfterFunc(l.after, func() { close(grown) })
+	return grown
+}
+
+func TestOnlyARequestWithoutNewsIsHeldBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		commit          uint64
+		unanswered      int
+		nextEntry, held time.Duration
+	}{
+		"the peer knows all":    {9, 0, time.Hour, quietPause},
+		"an entry comes":        {9, 0, time.Millisecond, time.Millisecond},
+		"a commit is not known": {8, 0, time.Hour, 0},
+		"an answer is missing":  {9, 1, time.Hour, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, began := confirmedUpTo9(c.commit, growingLog{after: c.nextEntry}), time.Now()
+			p.progress.unanswered = c.unanswered
+			require.Equal(t, c.held == c.nextEntry, p.holdBack(&raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 9}), name)
+			require.Equal(t, c.held, time.Since(began), name)
+		})
+	}
+}

@@ -1,0 +1,77 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+
+	"github.com/stretchr/testify/require"
+)
+
+func fired(signal <-chan struct{}) bool {
+	select {
+	case <-signal:
+		return true
+	default:
+		return false
+	}
+}
+
+func TestAnEventWakesOnlyTheEmittersOfItsChannel(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("busy", fileEmitter("out", 1, 0, 0)))
+	r.put(channelOf("idle", fileEmitter("out", 1, 0, 0)))
+	e := r.own(r.emitter("busy", 0))
+	busy, idle, setup := r.m.BatchesChanged(e.ChannelIndex), r.m.BatchesChanged(r.emitter("idle", 0).ChannelIndex), r.m.SetupChanged()
+	index := r.send("busy", "a").Index
+	require.True(t, fired(busy))
+	require.Equal(t, []string{e.Owner}, r.m.OwnersWithWork())
+
+	r.apply(command.Tick{})
+	require.Equal(t, index, r.m.Passed(e.Owner))
+	require.Equal(t, index+1, r.m.Passed("another node"))
+	r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered})
+	require.Equal(t, index+2, r.m.Passed(e.Owner))
+	require.Empty(t, r.m.OwnersWithWork())
+	require.False(t, fired(idle))
+	require.False(t, fired(setup))
+
+	snapshot, err := r.m.Snapshot()
+	require.NoError(t, err)
+	var b bytes.Buffer
+	_, err = snapshot.WriteTo(&b)
+	require.NoError(t, errors.Join(err, snapshot.Close(), r.m.Restore(&b)))
+	require.True(t, fired(idle) && fired(setup), "a restore may change anything")
+}
+
+// watchSignals returns a check that every change since the call has fired the signal on which its reader sleeps.
+func watchSignals(t require.TestingT, m *Machine) (check func()) {
+	runningJob := func(ref delivery.EmitterRef) bool {
+		j, ok := m.JobOf(ref)
+		return ok && j.State == command.JobRunning
+	}
+	setup, owners := m.SetupChanged(), m.Ownerships()
+	checks := []func(){func() {
+		require.True(t, fired(setup) || reflect.DeepEqual(owners, m.Ownerships()), "an owner changed in silence")
+	}}
+	for _, e := range m.Emitters() {
+		signal, before, job := m.BatchesChanged(e.ChannelIndex), m.Batches(e.EmitterRef, 0, math.MaxInt), runningJob(e.EmitterRef)
+		checks = append(checks, func() {
+			for _, b := range m.Batches(e.EmitterRef, 0, math.MaxInt) {
+				require.True(t, fired(signal) || slices.Contains(before, b), "a batch appeared in silence")
+			}
+			require.True(t, fired(setup) || job || !runningJob(e.EmitterRef), "a job began in silence")
+		})
+	}
+	return func() {
+		for _, c := range checks {
+			c()
+		}
+	}
+}
