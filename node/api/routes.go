@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"path"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -218,9 +219,12 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // dispatch serves the request, and sets r.Pattern.
 func (a *API) dispatch(w http.ResponseWriter, r *http.Request) {
 	defer a.recovered(w, r)
-	if !strings.HasPrefix(r.URL.Path, "/") { // OPTIONS * and CONNECT, which no pattern matches
-		noRoute(w, r, http.NotFoundHandler())
-		return
+	// The mux would redirect an odd path even without a route, and curl takes a redirect for a success.
+	if p := r.URL.Path; !path.IsAbs(p) || path.Clean(p) != p {
+		if _, pattern := a.mux.Handler(r); pattern == anyPath || pattern == "" {
+			noRoute(w, r, http.NotFoundHandler())
+			return
+		}
 	}
 	a.mux.ServeHTTP(w, r)
 }
@@ -271,10 +275,10 @@ func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 	fallback.ServeHTTP(probe, r)
 	if probe.status == http.StatusMethodNotAllowed {
 		w.Header().Set("Allow", probe.header.Get("Allow"))
-		newProblem(http.StatusMethodNotAllowed, apitype.KindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).write(w)
+		newProblem(http.StatusMethodNotAllowed, apitype.KindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).notCommitted().write(w)
 		return
 	}
-	newProblem(http.StatusNotFound, apitype.KindNotFound, "no such route", "see docs/reference/api.md for the routes").write(w)
+	newProblem(http.StatusNotFound, apitype.KindNotFound, "no such route", "see docs/reference/api.md for the routes").notCommitted().write(w)
 }
 
 // statusProbe records an answer's status and headers, and discards its body.
