@@ -39,14 +39,21 @@ type usage struct {
 
 const clockTicks = 100 // USER_HZ, on every Linux Go runs on
 
+// cpuOf returns the CPU seconds of a process. /proc has them only in steps of 10 ms.
+func cpuOf(pid int) (float64, error) {
+	var used unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|2), &used) // the id that clock_getcpuclockid(3) returns
+	return float64(used.Nano()) / 1e9, err
+}
+
 func usageOf(processes []*launch.Process) (usage, error) {
 	var u usage
 	for _, p := range processes {
-		var used unix.Timespec
-		if err := unix.ClockGettime(int32(^p.Pid()<<3|2), &used); err != nil { // the id that clock_getcpuclockid(3) returns
+		cpu, err := cpuOf(p.Pid())
+		if err != nil {
 			return u, fmt.Errorf("read the CPU time of process %d: %w", p.Pid(), err)
 		}
-		u.cpu += float64(used.Nano()) / 1e9
+		u.cpu += cpu
 		peak, err := field(fmt.Sprintf("/proc/%d/status", p.Pid()), "VmHWM:")
 		if err != nil {
 			return u, err
@@ -69,7 +76,10 @@ func familyCPU(processes []*launch.Process) (seconds float64) {
 		if len(fields) < 15 || !slices.Contains(pids, filepath.Base(proc)) && !slices.Contains(pids, fields[1]) {
 			continue
 		}
-		for _, text := range fields[11:15] { // utime, stime, cutime, cstime: proc_pid_stat(5)
+		pid, _ := strconv.Atoi(filepath.Base(proc))
+		own, _ := cpuOf(pid)
+		seconds += own
+		for _, text := range fields[13:15] { // cutime, cstime: proc_pid_stat(5)
 			ticks, _ := strconv.ParseFloat(text, 64)
 			seconds += ticks / clockTicks
 		}

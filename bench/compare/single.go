@@ -87,6 +87,9 @@ func singleClaims(r *results) []claim {
 func (s singleRun) nats(ctx context.Context, n note) error {
 	system := &natsSystem{always: true}
 	return withCluster(s.options, system, func() error {
+		if _, err := system.load(ctx, batchRow(fastBatches, load.JSON), steadyAfter); err != nil { // as Penstock's step memory
+			return fmt.Errorf("warm up: %w", err)
+		}
 		var got []measured
 		for _, r := range []row{messageRow(64, load.JSON), messageRow(1, load.JSON), batchRow(fastBatches, load.JSON), batchRow(atomicBatches, load.JSON)} {
 			m, err := measureWarm(ctx, s.options, system, r)

@@ -74,9 +74,9 @@ func (s singleRun) quiet(ctx context.Context, c running) error {
 	if err != nil {
 		return err
 	}
-	time.Sleep(s.duration())
+	time.Sleep(2 * s.duration())
 	after, err := usageOf(c.nodes)
-	c.note(idleCPU, 100*(after.cpu-before.cpu)/s.seconds)
+	c.note(idleCPU, 100*(after.cpu-before.cpu)/(2*s.seconds))
 	return err
 }
 
@@ -183,7 +183,7 @@ func (s singleRun) arrival(ctx context.Context, c running) error {
 		return err
 	}
 	measure := func(figure string, path route) error {
-		got, err := s.destination.measure(ctx, traffic{producers: 1, batch: 1, perSecond: 20}, path, s.duration())
+		got, err := s.destination.measure(ctx, traffic{producers: 1, batch: 1, perSecond: 20}, path, 2*s.duration())
 		c.note(figure, got.p50)
 		return err
 	}

@@ -80,11 +80,11 @@ func withClusters(o options, setups []*penstock, use func() error) error {
 // second to the next, so clusters that take turns cannot show such a cost.
 func addTracedRun(ctx context.Context, o options, setups []*penstock, receiver string, all []series) (err error) {
 	runs := make([][]figure, len(setups))
-	together := func(name string, cpuOf func(*penstock) (float64, error)) {
+	together := func(name string, measure func(*penstock) (float64, error)) {
 		var loads errgroup.Group
 		for i, p := range setups {
 			loads.Go(func() error {
-				cpu, err := cpuOf(p)
+				cpu, err := measure(p)
 				runs[i] = append(runs[i], figure{name + ": server CPU s", cpu, true})
 				return err
 			})
