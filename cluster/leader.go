@@ -115,6 +115,7 @@ func (c *Cluster) updateView(in *raftInstance) {
 	c.view.st.Unlock()
 	if ended != nil {
 		ended.cancel()
+		ended.trans.SteppedDown.Fire()
 	}
 	if before != "" && leader != "" && before != leader && before != c.cfg.NodeID {
 		c.life.wg.Go(func() { c.abandonProposals(before) })

@@ -43,7 +43,7 @@ func (r *runner) recount() (c counts) {
 		}
 	}
 	for _, rep := range r.outbox.queued {
-		c.awaited += one[awaited(rep.kind)]
+		c.awaited += one[rep.awaited()]
 	}
 	for _, firsts := range r.spill.byKey {
 		c.spilled += firsts.len()

@@ -53,7 +53,7 @@ func (o *outbox) add(rep report) {
 	if len(o.queued) == 0 {
 		o.since = time.Now()
 	}
-	if awaited(rep.kind) {
+	if rep.awaited() {
 		o.awaited++
 	}
 	o.queued = append(o.queued, rep)
@@ -64,8 +64,11 @@ func (o *outbox) note(bs *batchState, kind delivery.Kind, out Outcome) {
 	o.add(report{bs: bs, kind: kind, outcomes: []Outcome{out}})
 }
 
-// awaited reports whether the emitter waits for outcomes of this kind to commit.
-func awaited(k delivery.Kind) bool { return k != delivery.Delivered && k != delivery.Failed }
+// awaited reports whether the report should be committed soon. The rest of a divided batch waits for its parts. And
+// after a crash, an announced delivery without its outcome counts as lost.
+func (rep *report) awaited() bool {
+	return rep.kind != delivery.Failed && (rep.kind != delivery.Delivered || rep.bs.partOf != nil || rep.bs.announced)
+}
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.
 func (o *outbox) dropAnnouncements() (dropped []*batchState) {
@@ -120,7 +123,7 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	for i := range o.proposing {
 		rep := &o.proposing[i]
 		outcomes = append(outcomes, rep.outcomes...)
-		if awaited(rep.kind) {
+		if rep.awaited() {
 			o.awaited--
 		}
 	}
@@ -187,7 +190,7 @@ func (o *outbox) take(err error) (committed []report) {
 	o.lastErr = err
 	o.queued = append(reports, o.queued...)
 	for i := range reports {
-		if awaited(reports[i].kind) {
+		if reports[i].awaited() {
 			o.awaited++
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/sink"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -30,7 +31,7 @@ func slowly(context.Context, *Batch) Result {
 	return Result{OK: true}
 }
 
-// Every node syncs each command of outcomes. A busy emitter therefore groups outcomes, so that the number of commands
+// Every node syncs each command of outcomes. An emitter therefore groups outcomes, so that the number of commands
 // does not grow with its rate.
 func TestBusyEmitterSpacesItsProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -147,4 +148,22 @@ func TestOutcomesOfAProposalAreInLogOrder(t *testing.T) {
 		require.Greater(t, most, 10)
 		require.True(t, sorted)
 	})
+}
+
+func TestTheOutcomesOfPartsAndOfAnnouncedDeliveriesDoNotGather(t *testing.T) {
+	for name, change := range map[string]func(*harness, *Config){
+		"at most once": func(_ *harness, c *Config) { c.Semantics = spec.AtMostOnce },
+		"a part": func(w *harness, _ *Config) {
+			w.deliver = result(Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}}})
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg := newHarness(t), config()
+			change(w, &cfg)
+			w.add(2)
+			defer noError(t, w.start(cfg))
+			time.Sleep(10 * time.Millisecond)
+			require.Equal(t, delivery.Delivered, w.kind(1), name)
+		})
+	}
 }

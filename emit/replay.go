@@ -56,7 +56,7 @@ type Supplier interface {
 // The obstacles to an attempt. Operators read their texts.
 var (
 	errStopping = errors.New("the emitter is stopping on this node")
-	errNoLease  = errors.New("this node does not hold the lease")
+	errNoLease  = errors.New("this node does not hold the lease, or the emitter has moved")
 	errCutOff   = errors.New("interrupted") // the batch may have arrived, and the attempt does not count
 )
 

@@ -34,14 +34,14 @@ func TestRunsAreCutByEventsBytesAndLinger(t *testing.T) { // I6
 	require.Equal(t, []Batch{{1, 2}, {3, 5}}, r.batches(r.emitter("c", 2)), "linger 0 waits for nothing beyond the batch")
 	require.Equal(t, []Batch{{1, 1}, {2, 2}, {3, 3}, {4, 4}, {5, 5}}, r.batches(r.emitter("c", 3)))
 
-	require.False(t, r.m.NextTick() <= r.stamp+10*second-1)
-	require.True(t, r.m.NextTick() <= r.stamp+10*second)
+	require.Greater(t, r.m.NextTick(), r.stamp+10*second-1)
+	require.LessOrEqual(t, r.m.NextTick(), r.stamp+10*second)
 	r.apply(command.Tick{})
 	require.Equal(t, []Batch{{1, 3}}, r.batches(r.emitter("c", 0)), "a tick before the linger cuts nothing")
 	r.stamp += 10 * second
 	r.apply(command.Tick{})
 	require.Equal(t, []Batch{{1, 3}, {4, 5}}, r.batches(r.emitter("c", 0)))
-	require.False(t, r.m.NextTick() <= r.stamp+1000*second)
+	require.Greater(t, r.m.NextTick(), r.stamp+1000*second)
 
 	r.send("c", "f")
 	r.stamp += 11 * second

@@ -175,11 +175,11 @@ func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T
 	r.accept(3)
 	require.Equal(t, []Batch{{1, 1}, {2, 2}}, r.m.Batches(r.info.EmitterRef, 0, 10))
 	r.deliver(1, 1)
-	require.False(t, r.reopen().NextTick() <= r.stamp, "one event is pending")
+	require.Greater(t, r.reopen().NextTick(), r.stamp, "one event is pending")
 	r.report(r.info, command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: positions(at, 1, 1)})
-	require.False(t, r.m.NextTick() <= r.stamp, "one event is a dead letter")
+	require.Greater(t, r.m.NextTick(), r.stamp, "one event is a dead letter")
 	r.report(r.info, command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed})
-	require.True(t, r.m.NextTick() <= r.stamp)
+	require.LessOrEqual(t, r.m.NextTick(), r.stamp)
 	r.apply(command.Tick{})
 
 	want := []LedgerRow{{Emitter: "e", EmitterIndex: r.info.EmitterIndex, Accepted: 5, Delivered: 2, Filtered: 3, Removed: true}}

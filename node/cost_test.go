@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// These tests count work in virtual time, so a busy machine does not move their figures.
+// These tests count work in virtual time, so a busy machine hardly moves their figures.
 
 // trio is a cluster of three with one destination.
 type trio struct {
@@ -94,6 +94,22 @@ func TestAFollowerDeliversWithoutWaitingForTheNextEntry(t *testing.T) {
 	})
 }
 
+func TestAShortLingerIsShortOnAQuietCluster(t *testing.T) {
+	withTrio(t, func(t *testing.T, c *trio) {
+		ask[apitype.Applied](c.leader, "PUT /v1/channels/c3", fmt.Sprintf(`{"semantics":"at-least-once","order":"none",
+			"emitters":[{"name":"e","kind":"webhook","batch":{"events":100,"linger":"2ms"},"webhook":{"url":%q}}]}`, c.url))
+		time.Sleep(time.Second)
+		fastest := time.Hour // one event may fall into the pause after a look
+		for range 3 {
+			time.Sleep(300 * time.Millisecond)
+			c.send(3)
+			committed := time.Now()
+			fastest = min(fastest, (<-c.arrivals).Sub(committed))
+		}
+		require.Less(t, fastest, 20*time.Millisecond)
+	})
+}
+
 func TestEventsAndOutcomesShareEntriesAndFsyncs(t *testing.T) {
 	withTrio(t, func(t *testing.T, c *trio) {
 		const fsyncs = "penstock_wal_fsync_seconds_count"
@@ -136,6 +152,7 @@ func TestAnIdleClusterSleepsAndEventsDoNotWakeIdleEmitters(t *testing.T) {
 		c.addChannels("idle", 50)
 		beside := perEvent()
 		t.Logf("wake-ups: %.0f in an idle second, %.0f for an event, and %.0f beside 50 idle emitters", idle, alone, beside)
+		require.Positive(t, idle)
 		require.Less(t, idle, 1200.0)
 		require.Less(t, beside-alone, 30.0)
 	})

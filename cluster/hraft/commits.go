@@ -47,9 +47,15 @@ func (t *Transport) TellCommit(node string, index, term uint64) {
 func (t *Transport) Replicated() uint64 {
 	least := uint64(math.MaxUint64)
 	for p := range t.pipelines.Range {
-		p.(*pipeline).update(func(s *progress) { least = min(least, s.matched.PrevLogEntry) })
+		least = min(least, p.(*pipeline).current().matched.PrevLogEntry)
 	}
 	return least
+}
+
+func (p *pipeline) current() progress {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.progress
 }
 
 // update gives change access to the progress, and then starts a notice if one is due.
@@ -86,9 +92,10 @@ func (p *pipeline) sendNotices() {
 		case <-p.done:
 			return
 		}
-		if q, ok := p.nextNotice(); ok {
-			// After a failure, the library's next request carries the index.
-			_ = p.t.AppendEntries(raft.ServerID(p.peer), raft.ServerAddress(p.peer), &q, new(raft.AppendEntriesResponse))
+		if q, ok := p.nextNotice(); ok && !p.t.own.Silent() {
+			p.t.bound(&q)
+			// One try is enough, because the library's next request carries the index too.
+			_ = p.t.NetworkTransport.AppendEntries(raft.ServerID(p.peer), raft.ServerAddress(p.peer), &q, new(raft.AppendEntriesResponse))
 		}
 	}
 }
@@ -102,20 +109,15 @@ func (p *pipeline) nextNotice() (q raft.AppendEntriesRequest, ok bool) {
 	return q, ok
 }
 
-// holdBack delays a request that would tell the peer nothing. It reports whether new entries have made it needless.
+// holdBack delays a request that would tell the peer nothing. It reports whether the request has become needless.
 func (p *pipeline) holdBack(q *raft.AppendEntriesRequest) (needless bool) {
-	if len(q.Entries) > 0 {
-		return false
-	}
-	var knowsAll bool
-	p.update(func(s *progress) {
-		knowsAll = s.unanswered == 0 && s.matched.Term != 0 && s.matched.LeaderCommitIndex >= q.PrevLogEntry
-	})
-	if !knowsAll {
+	if s := p.current(); len(q.Entries) > 0 || s.unanswered > 0 || s.matched.Term == 0 || s.matched.LeaderCommitIndex < q.PrevLogEntry {
 		return false
 	}
 	select {
 	case <-p.t.own.Beyond(q.PrevLogEntry):
+		return true
+	case <-p.t.SteppedDown.Wait(): // the library goes on with its heartbeats until this call returns
 		return true
 	case <-time.After(quietPause):
 	case <-p.done:

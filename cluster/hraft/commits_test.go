@@ -67,3 +67,11 @@ func TestOnlyARequestWithoutNewsIsHeldBack(t *testing.T) {
 		})
 	}
 }
+
+func TestALeaderThatStepsDownDropsTheHeldRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := confirmedUpTo9(9, growingLog{after: time.Hour})
+		time.AfterFunc(time.Millisecond, p.t.SteppedDown.Fire)
+		require.True(t, p.holdBack(&raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 9}))
+	})
+}

@@ -40,18 +40,19 @@ const KeptConnections = 3
 //   - A follower that waits for a commit learns of it at once, and an idle one gets few requests (commits.go).
 type Transport struct {
 	*raft.NetworkTransport
-	stream    *StreamLayer
-	maxBytes  int
-	node      Node
-	own       OwnLog
-	Pace      *Pacer
-	Contacts  contacts
-	pipelines sync.Map      // its keys are the open ones
-	incoming  chan raft.RPC // from all connections, after the check of the sender
-	consumer  chan raft.RPC
-	done      chan struct{}
-	close     sync.Once
-	wg        sync.WaitGroup
+	stream      *StreamLayer
+	maxBytes    int
+	node        Node
+	own         OwnLog
+	Pace        *Pacer
+	Contacts    contacts
+	SteppedDown loop.Signal   // the node fires it when its term as leader has ended
+	pipelines   sync.Map      // its keys are the open ones
+	incoming    chan raft.RPC // from all connections, after the check of the sender
+	consumer    chan raft.RPC
+	done        chan struct{}
+	close       sync.Once
+	wg          sync.WaitGroup
 }
 
 // Node is the transport's view of its node. The transport calls it from many goroutines.

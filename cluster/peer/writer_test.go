@@ -38,9 +38,12 @@ func TestFramesShareAWriteAndNoneStaysInTheBuffer(t *testing.T) {
 			return f.send(t.Context(), func(w *bufio.Writer) error { return w.WriteByte(1) }, true)
 		}
 		var senders sync.WaitGroup
+		f.turn <- struct{}{} // until all senders wait
 		for range 100 {
 			senders.Go(func() { send() })
 		}
+		synctest.Wait()
+		<-f.turn
 		senders.Wait()
 		require.Equal(t, 100, conn.bytes)
 		require.LessOrEqual(t, conn.writes, 2)

@@ -82,7 +82,7 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 	}
 	switch { // the attempt may have waited long for its plugin
 	case !s.cfg.MaySend():
-		return notMade("this node does not hold the lease, or the emitter is paused")
+		return notMade("this node does not hold the lease, or the emitter is paused or has moved")
 	case b.Joined && !s.joins.Load():
 		return notMade("the restarted plugin takes only one batch in an attempt")
 	}

@@ -10,7 +10,7 @@ import (
 	"penstock/internal/loop"
 )
 
-// tickInterval is the least time between two looks for a due batch. So it bounds how late one may be closed.
+// tickInterval is the least time between two ticks. It also bounds how late a batch may be closed.
 const tickInterval = 50 * time.Millisecond
 
 // Ticker proposes a tick when an open batch is past its linger time. It acts only on the leader.
@@ -21,18 +21,29 @@ type Ticker struct {
 	Logger   *slog.Logger
 }
 
-// Run works until ctx ends. It sleeps until the next entry while no batch is open.
+// Run works until ctx ends. It sleeps until the next batch is due, or until an entry may have opened one. Followers look
+// too, because no entry tells a node that it has become the leader.
 func (t *Ticker) Run(ctx context.Context) {
 	failures := loop.Failures{Log: t.Logger, Action: "commit tick"}
-	for loop.Sleep(ctx, tickInterval) {
+	for ctx.Err() == nil {
 		changed := t.Machine.Changed()
-		if early := time.Duration(t.Machine.NextTick() - t.Cluster.Now().UnixNano()); early > tickInterval {
+		switch early := time.Duration(t.Machine.NextTick() - t.Cluster.Now().UnixNano()); {
+		case early <= 0:
+			if t.IsLeader() {
+				failures.Note(ctx, t.tick(ctx))
+			}
+			loop.Sleep(ctx, tickInterval)
+		case early <= tickInterval:
+			loop.Sleep(ctx, max(early, leastSleep))
+		default:
+			loop.Sleep(ctx, tickInterval)
 			loop.SleepOrWake(ctx, min(early-tickInterval, clockLook), changed)
-		} else if early <= 0 && t.IsLeader() {
-			failures.Note(ctx, t.tick(ctx))
 		}
 	}
 }
+
+// leastSleep bounds the looks while new events keep closing batches with a short linger.
+const leastSleep = 10 * time.Millisecond
 
 // clockLook bounds a sleep, because the cluster's time can jump when a node first learns it.
 const clockLook = time.Second
