@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 )
 
@@ -14,8 +15,13 @@ import (
 var ErrLocked = errors.New("locked by another process")
 
 // DiskFault reports whether err indicates a failing disk: an I/O error or a read-only file system.
+//
+// It also goes by the end of the text, because bbolt does not wrap the errors that it meets while its file grows.
 func DiskFault(err error) bool {
-	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
+	is := func(fault error) bool {
+		return errors.Is(err, fault) || strings.HasSuffix(err.Error(), ": "+fault.Error())
+	}
+	return err != nil && (is(syscall.EIO) || is(syscall.EROFS))
 }
 
 // File is one open file. ReadAt and WriteAt may be called from several

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -80,7 +81,7 @@ func run(t *testing.T, args ...string) string {
 	play := exec.Command(harness, append([]string{"run", "--binary", binary, "--out", kept, "--patience", "3", "--min-acks", "200"}, args...)...)
 	out, err = play.CombinedOutput()
 	t.Logf("%s", out)
-	require.NoError(t, err)
+	require.NoError(t, err, "%s", regexp.MustCompile(`.* FAIL .*\n.*`).FindAll(out, -1))
 	require.Equal(t, harnessPass, play.ProcessState.ExitCode())
 	faults, err := os.ReadFile(filepath.Join(kept, "faults.jsonl"))
 	require.NoError(t, err)

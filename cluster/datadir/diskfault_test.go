@@ -1,0 +1,17 @@
+package datadir
+
+import (
+	"fmt"
+	"io/fs"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestADiskThatFailsWhileACheckpointGrowsEndsTheNodeAsADiskFault(t *testing.T) {
+	for cause, code := range map[error]int{syscall.EIO: ExitDisk, syscall.EROFS: ExitDisk, syscall.EINVAL: ExitFailed} {
+		fromBolt := fmt.Errorf("file sync error: %s", &fs.PathError{Op: "sync", Path: "fsm.db", Err: cause})
+		require.Equal(t, code, ExitCodeOf(fmt.Errorf("apply entry 841: checkpoint: %w", fromBolt), ExitFailed), cause)
+	}
+}
