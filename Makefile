@@ -193,6 +193,15 @@ console-deps:
 screenshots: build-core console-deps
 	$(WITH_BINARY) $(GO) test -vet=off -count=1 -timeout 20m -run TestScreenshots ./test/console -screenshots '$(or $(ONLY),.)'
 
+# The SQS clients that judge the queues. Those of Debian speak the Query dialect.
+SQS_PACKAGES := python3-venv python3-boto3 awscli python3-celery python3-pycurl php-cli php-xml php-curl php-symfony-amazon-sqs-messenger
+.PHONY: queue-deps
+test-systems test-connect soak: queue-deps
+queue-deps:
+	@dpkg -s $(SQS_PACKAGES) >/dev/null 2>&1 || { export DEBIAN_FRONTEND=noninteractive; $(APT_INSTALL) $(SQS_PACKAGES); }
+	@command -v javac >/dev/null || { $(APT_INSTALL) default-jdk-headless; }
+	tools/servers/install.sh boto3 awscli sqs-js sqs-java gocloud
+
 # The programs of docs/guides/tools.md.
 .PHONY: tools-deps
 test-systems soak: tools-deps
@@ -340,7 +349,7 @@ down: compose-installed
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 5
-PARTS     ?= single,slow,ingest,emit,filters,outbox,tls,traces,connectors,distant
+PARTS     ?= single,slow,queues,ingest,emit,filters,outbox,tls,traces,connectors,distant
 BENCH_DIR ?= $(CURDIR)/bin
 
 bin/compare:

@@ -33,9 +33,10 @@ services:
   n1:
     <<: *node
     environment: {PENSTOCK_NODE_ID: n1, PENSTOCK_NODE_ADVERTISE: "n1:7071"}
-    ports: ["127.0.0.1:${PENSTOCK_PORT_N1:-7070}:7070"]
+    ports: ["127.0.0.1:${PENSTOCK_PORT_N1:-7070}:7070", "127.0.0.1:${PENSTOCK_SQS_PORT_N1:-7075}:7075"]
     volumes:
       - ./deploy/compose/penstock.yaml:/etc/penstock/penstock.yaml:ro
+      - ${PENSTOCK_SECRETS:-./deploy/compose/secrets}/keys:/etc/penstock/keys:ro
       - n1-data:/var/lib/penstock
       - n1-dlq:/var/lib/penstock-dlq
     secrets:
@@ -48,9 +49,10 @@ services:
   n2:
     <<: *node
     environment: {PENSTOCK_NODE_ID: n2, PENSTOCK_NODE_ADVERTISE: "n2:7071"}
-    ports: ["127.0.0.1:${PENSTOCK_PORT_N2:-7080}:7070"]
+    ports: ["127.0.0.1:${PENSTOCK_PORT_N2:-7080}:7070", "127.0.0.1:${PENSTOCK_SQS_PORT_N2:-7085}:7075"]
     volumes:
       - ./deploy/compose/penstock.yaml:/etc/penstock/penstock.yaml:ro
+      - ${PENSTOCK_SECRETS:-./deploy/compose/secrets}/keys:/etc/penstock/keys:ro
       - n2-data:/var/lib/penstock
       - n2-dlq:/var/lib/penstock-dlq
     secrets:
@@ -63,9 +65,10 @@ services:
   n3:
     <<: *node
     environment: {PENSTOCK_NODE_ID: n3, PENSTOCK_NODE_ADVERTISE: "n3:7071"}
-    ports: ["127.0.0.1:${PENSTOCK_PORT_N3:-7090}:7070"]
+    ports: ["127.0.0.1:${PENSTOCK_PORT_N3:-7090}:7070", "127.0.0.1:${PENSTOCK_SQS_PORT_N3:-7095}:7075"]
     volumes:
       - ./deploy/compose/penstock.yaml:/etc/penstock/penstock.yaml:ro
+      - ${PENSTOCK_SECRETS:-./deploy/compose/secrets}/keys:/etc/penstock/keys:ro
       - n3-data:/var/lib/penstock
       - n3-dlq:/var/lib/penstock-dlq
     secrets:

@@ -127,9 +127,10 @@ var arrows = []arrow{
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/search", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/diagnose", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/history")},
+	{"node/sqs", []string{"event", "internal"}},      // knows the engine only through interfaces
 	{"node/console", []string{"client", "internal"}}, // a client of the API
 	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain", "node/search", "node/diagnose", "node/history",
-		"docs/reference")},
+		"node/sqs", "docs/reference")},
 	{"node", middle},
 
 	{"cmd", with(middle, "node", "client", "deploy/helm")},

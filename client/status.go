@@ -35,6 +35,12 @@ func (c *Client) RetryEmitter(ctx context.Context, channel, emitter, reason stri
 	return out, err
 }
 
+// PurgeQueue discards all pending events of an emitter of the kind queue. The reason is required.
+func (c *Client) PurgeQueue(ctx context.Context, channel, emitter, reason string) (out apitype.Purged, err error) {
+	err = c.change(ctx, http.MethodPost, path("emitters", channel, emitter, "purge"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	return out, err
+}
+
 // TestEmitter sends one marked request to a webhook, or checks another kind of destination. A test that fails is no
 // error.
 func (c *Client) TestEmitter(ctx context.Context, channel, emitter, reason string) (out apitype.EmitterTest, err error) {

@@ -42,6 +42,11 @@ func (c *Cluster) Handle(method string, fn func(ctx context.Context, from string
 	c.net.server.Handle(method, peer.FewSlots, fn)
 }
 
+// HandleWaits is Handle for requests that mostly wait. They get more slots, but leave room for proposals on their lane.
+func (c *Cluster) HandleWaits(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error)) {
+	c.net.server.Handle(method, peer.ManySlots/2, fn)
+}
+
 // admit asks Config.Admit about a request that this node makes and carries out itself.
 func (n *network) admit(ctx context.Context, method string, body []byte) error {
 	q := peer.Request{From: n.cfg.NodeID, Member: true, Method: method, Grant: peer.GrantOf(ctx), Body: body}

@@ -11,21 +11,16 @@ import (
 
 func (r *runner) startReads(now time.Time) {
 	if !r.stop.stopping {
+		r.admitDelayed()
 		r.refill(now)
 		r.readMore(now)
 	}
 }
 
-// wantsMore reports whether the memory and the queue of first attempts have room. That queue only needs to
-// keep the slots busy, unless the runner is looking for newer events or joins batches.
+// wantsMore reports whether the starter needs another batch, and the memory has room for it.
 func (r *runner) wantsMore() bool {
-	return !r.memory.full() && !r.letters.blocks() &&
-		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.looksAhead() || r.fillsJoin()) && r.hasRoom()
+	return !r.memory.full() && !r.letters.blocks() && r.starter.wantsMore() && r.hasRoom()
 }
-
-// looksAhead reports whether the runner reads towards the end of the backlog, to find events that do not fail. With
-// large batches that would read too much of the log in every outage.
-func (r *runner) looksAhead() bool { return r.sched.searching() && r.cfg.Emitter.Batch.Events <= 1 }
 
 // readMore reads the next batch if there is room for it.
 func (r *runner) readMore(now time.Time) {
@@ -60,6 +55,9 @@ func (r *runner) oldest(seq uint64) uint64 {
 	if r.admitted.len() > 0 {
 		seq = min(seq, r.admitted.front().first)
 	}
+	if len(r.delays.heap) > 0 {
+		seq = min(seq, r.delays.oldest.seq)
+	}
 	if r.spill.count == 0 { // even an empty map is slow to iterate
 		return seq
 	}
@@ -89,53 +87,26 @@ func (r *runner) onRead() {
 		return
 	}
 	r.reader.advance(&c)
-	if !r.trySpill(&c) {
+	if !r.tryDelay(&c) && !r.trySpill(&c) {
 		r.admit(c)
 	}
 }
 
-// admit starts tracking a batch. Poison is given up immediately. Under at-most-once, deliveries already
-// announced are lost. The rest enter their lanes.
+// admit starts tracking a batch. Poison and the events of other emitters are resolved at once. The starter gets the rest.
 func (r *runner) admit(b Batch) {
-	good, poison := split(b.Deliveries)
-	for _, alike := range byReason(poison) {
+	good, unsendable := split(b.Deliveries)
+	for _, alike := range byReason(unsendable) {
 		bs, reason := r.track(&b, alike), cmp.Or(oneLine(alike[0].Reason), delivery.ReasonNeverSent)
+		if alike[0].Foreign {
+			r.resolve(bs, delivery.Filtered, Outcome{At: r.cfg.Now(), Reason: reason})
+			continue
+		}
 		r.letters.add(bs, delivery.Poison, delivery.ClassPoison, reason, bs.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return
 	}
-	bs := r.track(&b, good)
-	if r.atMostOnce() && (b.Prior.Attempted || b.Prior.Attempts > 0) {
-		out := bs.newOutcome(r.cfg.Now())
-		out.Class, out.Reason = delivery.ClassTransient, "the only attempt was announced and has no outcome"
-		if !b.Prior.Attempted {
-			out.Reason = "it was attempted before the channel became at-most-once"
-		}
-		r.resolve(bs, delivery.Lost, out)
-		return
-	}
-	now, free := time.Now(), r.lanes.enter(bs)
-	if b.Prior.Attempts > 0 {
-		r.resume(bs, b.Prior, now)
-	}
-	if free {
-		r.sched.add(bs, now)
-	}
-	if !free || bs.due.After(now) || r.looksAhead() {
-		r.memory.shed(bs)
-	}
-}
-
-// resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
-func (r *runner) resume(bs *batchState, p Prior, now time.Time) {
-	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
-	if p.LastFailed.After(r.inherited.At) {
-		r.inherited = delivery.Attempt{At: p.LastFailed, Class: p.Class, Status: p.Status, Reason: p.Reason}
-	}
-	failed := now.Add(-max(0, r.cfg.Now().Sub(p.LastFailed))) // a clock change must not lengthen the wait
-	bs.due = failed.Add(r.plan(bs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
-	r.noteAnswer(bs, failed, p.Status, p.RetryAfter)
+	r.starter.enter(r.track(&b, good), b.Prior)
 }
 
 func (r *runner) track(b *Batch, deliveries []Delivery) *batchState {
@@ -159,13 +130,9 @@ func (r *runner) finish(bs *batchState) {
 	bs.done = true
 	r.waiting--
 	bs.answer(ReplayDelivered, "")
-	if bs.backlog {
-		bs.backlog = false
-		r.givingUp--
-	}
+	r.starter.forget(bs)
 	r.memory.unload(bs)
 	r.memory.forget(bs)
-	r.setLimited(bs, false)
 	r.leaveLanes(bs)
 	for r.admitted.len() > 0 && r.admitted.front().done {
 		r.admitted.pop()

@@ -32,7 +32,7 @@ func (r *runner) mayStart() bool {
 
 // startAttempts fills the free slots.
 func (r *runner) startAttempts(now time.Time) {
-	r.throttleAt = time.Time{}
+	r.wakeAt = time.Time{}
 	r.startRequested(now)
 	r.giveUpSpent(now)
 	for r.mayStart() && r.sched.ready() {
@@ -54,7 +54,7 @@ func (r *runner) startAttempts(now time.Time) {
 }
 
 // admitNext takes the next batch that the throttle admits. If there is none, it returns nil and sets
-// throttleAt. It tries both queues, because the throttle may stop only one of them.
+// wakeAt. It tries both queues, because the throttle may stop only one of them.
 func (r *runner) admitNext(now time.Time) *batchState {
 	r.deferHeld(now)
 	turn := r.sched.next()
@@ -71,8 +71,8 @@ func (r *runner) admitNext(now time.Time) *batchState {
 		if again.IsZero() {
 			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
 		}
-		if r.throttleAt.IsZero() || again.Before(r.throttleAt) {
-			r.throttleAt = again
+		if r.wakeAt.IsZero() || again.Before(r.wakeAt) {
+			r.wakeAt = again
 		}
 	}
 	return nil

@@ -102,25 +102,27 @@ func detach(deliveries []Delivery) []Delivery {
 	return deliveries
 }
 
-// split separates poison from the other deliveries, preserving order. Without poison it does not copy.
-func split(deliveries []Delivery) (good, poison []Delivery) {
+func unsendable(d *Delivery) bool { return d.Poison || d.Foreign }
+
+// split separates the unsendable deliveries from the others, preserving order. Without any it does not copy.
+func split(deliveries []Delivery) (good, bad []Delivery) {
 	for i := range deliveries {
-		if deliveries[i].Poison {
-			poison = append(poison, deliveries[i])
+		if unsendable(&deliveries[i]) {
+			bad = append(bad, deliveries[i])
 		}
 	}
-	if len(poison) == 0 {
+	if len(bad) == 0 {
 		return deliveries, nil
 	}
 	for i := range deliveries {
-		if !deliveries[i].Poison {
+		if !unsendable(&deliveries[i]) {
 			good = append(good, deliveries[i])
 		}
 	}
-	return detach(good), detach(poison)
+	return detach(good), detach(bad)
 }
 
-// byReason groups poison by its reason, preserving order.
+// byReason groups unsendable deliveries by their reason, preserving order.
 func byReason(poison []Delivery) (groups [][]Delivery) {
 	for _, d := range poison {
 		i := slices.IndexFunc(groups, func(g []Delivery) bool { return g[0].Reason == d.Reason })

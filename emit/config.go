@@ -24,6 +24,8 @@ type Config struct {
 	// Node and Epoch identify the owner in dead-letter records and logs.
 	Node  string
 	Epoch uint64
+	// Paused keeps a queue from leasing. Its workers can still finish. Other emitters have no Run while they are paused.
+	Paused bool
 	// Moved, if set, reports whether Epoch has ended in this node's state. No attempt begins after that.
 	Moved func() bool
 
@@ -67,6 +69,7 @@ type Deps struct {
 	DeadLetters DeadLetterWriter
 	Lease       Lease
 	Target      *target.Target // from NewTarget; share it with the emitter's replays and jobs
+	Queue       QueueDeps      // only for a queue
 	Control     *Control       // optional
 	Room        *Room          // optional; share it between all Runs of a node
 	Metrics     *Metrics       // optional
@@ -136,7 +139,7 @@ func (c Config) validate() error {
 	if c.Emitter.Retry.Backoff.Min <= 0 {
 		errs = append(errs, errors.New("retry.backoff.min must be above 0"))
 	}
-	if c.Emitter.Retry.TTL <= 0 && c.Emitter.Retry.MaxAttempts <= 0 {
+	if c.Emitter.Retry.TTL <= 0 && c.Emitter.Retry.MaxAttempts <= 0 && c.Emitter.Queue == nil {
 		errs = append(errs, errors.New("retry.ttl and retry.max_attempts cannot both be unlimited"))
 	}
 	if c.Emitter.Concurrency < 1 {

@@ -18,6 +18,11 @@
 //  6. A [Replay] sends the event with its original ids (replay.go), as it does for a job. The Replayer commits the
 //     outcome, and finally updates the volume (replaygroup.go).
 //
+// # Queues
+//
+// An emitter of the kind queue replaces step 2: workers call [Control.Receive] and [Control.Settle]. starter.go has the
+// seam, and pull.go the story.
+//
 // # Guarantees
 //
 //   - A delivery is done only once its outcome is committed. After an earlier crash the attempt is repeated

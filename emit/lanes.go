@@ -1,6 +1,10 @@
 package emit
 
-import "penstock/internal/spec"
+import (
+	"slices"
+
+	"penstock/internal/spec"
+)
 
 // lanes enforces the channel's order. A lane is a queue, and a batch may be sent only when it is at the
 // head of all its lanes. Batches enter in log order, so this cannot deadlock.
@@ -32,9 +36,14 @@ func (l *lanes) enter(bs *batchState) bool {
 	return bs.blocked == 0
 }
 
-// leave removes bs from the head of its lanes and returns the batches that this unblocks.
+// leave removes bs from its lanes and returns the batches that this unblocks. bs is at their heads, unless a worker has
+// leased it before the channel became ordered.
 func (l *lanes) leave(bs *batchState) (free []*batchState) {
 	for _, k := range bs.keys {
+		if i := slices.Index(l.byKey[k], bs); i > 0 {
+			l.byKey[k] = slices.Delete(l.byKey[k], i, i+1)
+			continue
+		}
 		rest := l.byKey[k][1:]
 		if len(rest) == 0 {
 			delete(l.byKey, k)

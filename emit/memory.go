@@ -78,6 +78,13 @@ func (m *memory) forget(bs *batchState) {
 	bs.history = nil
 }
 
+func (m *memory) forgetLatest(bs *batchState) {
+	if n := len(bs.history) - 1; n >= 0 {
+		m.remembered -= attemptBytes(bs.history[n])
+		bs.history = bs.history[:n]
+	}
+}
+
 func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + a.Body.Len() }
 
 // weight estimates the memory used by the deliveries, in bytes.

@@ -26,6 +26,9 @@ type Metrics struct {
 	breaker   *prometheus.GaugeVec
 	replays   *prometheus.CounterVec
 	proposals *prometheus.CounterVec
+
+	queued, queueWait, queueRepeats *prometheus.GaugeVec
+	receives                        *prometheus.CounterVec
 }
 
 // NewMetrics registers the metrics; reg may be nil.
@@ -38,7 +41,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		attempts: target.NewMetrics(reg),
 		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_deliveries_total",
-			Help: "Finished deliveries with a committed result: delivered, dead, poison, lost.",
+			Help: "Finished deliveries with a committed result: delivered, dead, poison, lost; with queues also moved and filtered.",
 		}, []string{"channel", "emitter", "outcome"}),
 		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
@@ -61,8 +64,18 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		proposals: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_proposals_total", Help: "Proposals with delivery results, by outcome: committed, failed.",
 		}, []string{"channel", "emitter", "outcome"}),
+
+		queued: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "penstock_emit_queue_events", Help: "Pending events of a queue, by state: waiting, leased, delayed.",
+		}, []string{"channel", "emitter", "state"}),
+		queueWait:    gauge("penstock_emit_queue_wait_seconds", "The longest time for which an event of a queue has been ready for a worker."),
+		queueRepeats: gauge("penstock_emit_queue_often_received", "Pending events of a queue that were received 100 times or more."),
+		receives: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "penstock_emit_queue_leases_total", Help: "Leases that a queue has given to workers.",
+		}, labels),
 	}
 	if reg != nil {
+		reg.MustRegister(m.queued, m.queueWait, m.queueRepeats, m.receives)
 		reg.MustRegister(m.limited, m.pace, m.stuck, m.outOfRoom)
 		reg.MustRegister(m.outcomes, m.latency, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
 	}
@@ -76,13 +89,17 @@ func (m *Metrics) Forget(channel, emitter string) {
 	m.outcomes.DeletePartialMatch(labels)
 	m.proposals.DeletePartialMatch(labels)
 	m.replays.DeletePartialMatch(labels)
+	m.receives.DeletePartialMatch(labels)
 	m.latency.DeletePartialMatch(labels)
 	m.forgetGauges(channel, emitter)
 }
 
 // forgetGauges deletes the gauges, because a former owner would export stale values.
 func (m *Metrics) forgetGauges(channel, emitter string) {
-	for _, g := range []*prometheus.GaugeVec{m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.outOfRoom} {
+	m.queued.DeletePartialMatch(prometheus.Labels{"channel": channel, "emitter": emitter})
+	for _, g := range []*prometheus.GaugeVec{
+		m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.outOfRoom, m.queueWait, m.queueRepeats,
+	} {
 		g.DeleteLabelValues(channel, emitter)
 	}
 }
@@ -140,6 +157,19 @@ func (m *meter) waits(limited int, pace float64, stuck time.Duration, outOfRoom 
 
 func (m *meter) lag(pending uint64) {
 	m.m.lag.WithLabelValues(m.channel, m.emitter).Set(float64(pending))
+}
+
+func (m *meter) leased(events int) {
+	m.m.receives.WithLabelValues(m.channel, m.emitter).Add(float64(events))
+}
+
+func (m *meter) queue(s *QueueStatus, pending uint64) {
+	waiting, leased, delayed := s.Divide(pending)
+	for state, n := range map[string]uint64{"waiting": waiting, "leased": leased, "delayed": delayed} {
+		m.m.queued.WithLabelValues(m.channel, m.emitter, state).Set(float64(n))
+	}
+	m.m.queueWait.WithLabelValues(m.channel, m.emitter).Set(s.ReadyFor.Seconds())
+	m.m.queueRepeats.WithLabelValues(m.channel, m.emitter).Set(float64(s.Often))
 }
 
 func (m *meter) stop() { m.m.forgetGauges(m.channel, m.emitter) }

@@ -45,6 +45,8 @@ type SinkDeps struct {
 	// Plugins and Sender are required for plugin emitters.
 	Plugins PluginSinks
 	Sender  Sender
+	// Queue returns the sink through which replays reach a queue of the sender's channel.
+	Queue func(e spec.Emitter, sender Sender) Sink
 	// Trace, if set, wraps each new sink, so that its attempts get spans.
 	Trace func(s Sink, sender Sender, emitter string) Sink
 }
@@ -92,6 +94,8 @@ func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
 	case e.Kind == spec.KindPlugin && e.Plugin != nil && deps.Plugins != nil:
 		return deps.Plugins.Open(e, deps.Sender)
+	case e.Kind == spec.KindQueue && deps.Queue != nil:
+		return deps.Queue(e, deps.Sender), nil
 	case e.Kind == spec.KindStdout && deps.Stdout != nil:
 		return stdout.New(deps.Stdout), nil
 	}

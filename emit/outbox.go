@@ -30,6 +30,15 @@ type outbox struct {
 	awaited   int       // queued reports that the emitter is waiting for
 	proposing []report
 	lastErr   error // of a proposal that was cancelled
+
+	committed int // reports so far
+	waiters   fifo[commitWaiter]
+}
+
+// commitWaiter is called once outbox.committed has reached its number.
+type commitWaiter struct {
+	reports int
+	call    func()
 }
 
 // report holds outcomes of one batch that must be committed in the same proposal.
@@ -62,6 +71,19 @@ func (o *outbox) add(rep report) {
 // note queues an outcome that leaves bs pending: Failed or Attempted.
 func (o *outbox) note(bs *batchState, kind delivery.Kind, out Outcome) {
 	o.add(report{bs: bs, kind: kind, outcomes: []Outcome{out}})
+}
+
+// afterCommit calls f on the loop goroutine once all reports so far are committed, and proposes them without delay. If
+// the Run ends first, f is never called.
+func (o *outbox) afterCommit(f func()) {
+	o.waiters.push(commitWaiter{o.committed + len(o.proposing) + len(o.queued), f})
+	o.notify()
+}
+
+func (o *outbox) notify() {
+	for o.waiters.len() > 0 && o.waiters.front().reports <= o.committed {
+		o.waiters.pop().call()
+	}
 }
 
 // awaited reports whether the report should be committed soon. The rest of a divided batch waits for its parts. And
@@ -100,6 +122,9 @@ func (o *outbox) uncommitted() (n int) {
 func (o *outbox) due() (at time.Time, ok bool) {
 	if o.proposing != nil || len(o.queued) == 0 {
 		return time.Time{}, false
+	}
+	if o.waiters.len() > 0 {
+		return time.Time{}, true
 	}
 	if o.awaited > 0 {
 		return o.since.Add(o.cfg.OutcomeLinger), true
@@ -185,6 +210,7 @@ func (o *outbox) take(err error) (committed []report) {
 	reports := o.proposing
 	o.proposing = nil
 	if err == nil {
+		o.committed += len(reports)
 		return reports
 	}
 	o.lastErr = err

@@ -199,6 +199,8 @@ func (g *replayGroup) outcomeOf(res Result, at time.Time) (Outcome, ReplayStatus
 		out.Kind, out.Class, out.Reason, state = delivery.ReplayFailed, res.Class, oneLine(res.Reason), ReplayNotDelivered
 	case g.to.Name != "":
 		out.Reason = "through emitter " + g.to.Name
+	case g.cfg.Emitter.Queue != nil: // says where the copy is
+		out.Reason = res.Reason
 	}
 	return out, ReplayStatus{State: state, Detail: out.Reason}
 }

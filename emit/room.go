@@ -68,14 +68,15 @@ type loan struct {
 // hasRoom reports whether the Run may track another batch, and borrows room for it if need be. Beyond
 // Config.MaxWaiting it goes on only if it has nothing else to send, and most of its batches wait because of failures.
 func (r *runner) hasRoom() bool {
-	if r.waiting < min(ownRoom+r.loan.size, r.cfg.MaxWaiting) {
+	used := r.roomUsed()
+	if used < min(ownRoom+r.loan.size, r.cfg.MaxWaiting) {
 		return true
 	}
-	pastFailures := r.sched.first.len() == 0 && 2*(len(r.sched.waiting)+r.sched.again.len()+r.behindStuck) >= r.waiting
+	pastFailures := r.sched.first.len() == 0 && 2*(r.starter.deferred()+r.behindStuck) >= r.waiting
 	switch {
 	case !pastFailures && r.waiting >= r.cfg.MaxWaiting:
 		return false
-	case r.waiting < ownRoom+r.loan.size:
+	case used < ownRoom+r.loan.size:
 		return true
 	case r.deps.Room.lend(r.cfg.Channel, pastFailures):
 		r.loan.size += roomStep
@@ -87,9 +88,11 @@ func (r *runner) hasRoom() bool {
 	return false
 }
 
+func (r *runner) roomUsed() int { return r.waiting + len(r.delays.heap)/delaysPerBatch }
+
 // returnRoom gives back the steps that the Run does not use, except one.
 func (r *runner) returnRoom() {
-	spare := ownRoom + r.loan.size - r.waiting
+	spare := ownRoom + r.loan.size - r.roomUsed()
 	if r.loan.refused && spare >= roomStep/2 {
 		r.loan.refused = false
 		r.log.Info("there is room for later events again")

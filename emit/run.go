@@ -65,13 +65,15 @@ type runner struct {
 	waiting  int               // admitted and not done
 	loan     loan
 	spill    spill
+	delays   delays
 	window   uint64 // the last result of Config.Window
 	ahead    uint64 // the window must reach this sequence number before reading resumes
 
 	// the choice of the next attempt
+	starter     starter
 	lanes       *lanes
 	sched       schedule
-	throttleAt  time.Time // when to try the throttle again; zero if no timer is needed
+	wakeAt      time.Time // when the starter wants its next turn; zero if no timer is needed
 	joinLimit   int       // the most batches in one attempt, if the sink joins them
 	holds       keyHolds
 	limited     int                  // batches with limited set
@@ -118,6 +120,9 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	}
 	if deps.Room == nil {
 		r.deps.Room = NewRoom(RoomSize)
+	}
+	if r.starter = (push{r}); cfg.Emitter.Queue != nil {
+		r.starter = newPull(r)
 	}
 	r.failures.log = r.log
 	r.reader = newReader(ctx, deps.Source, r.log)
@@ -170,6 +175,7 @@ func (r *runner) loop(ctx context.Context) error {
 				return ErrStaleEpoch
 			}
 			r.onCommitted(r.outbox.take(err))
+			r.outbox.notify()
 		case err := <-r.letters.done:
 			r.onWritten(err)
 		case <-timer.C:
@@ -181,12 +187,7 @@ func (r *runner) loop(ctx context.Context) error {
 func (r *runner) startDue(now time.Time) {
 	r.everySecond(now)
 	r.startReads(now)
-	r.sched.promoteDue(now)
-	r.giveUpBacklog(now)
-	r.startAttempts(now)
-	if len(r.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
-		r.startReads(now)
-	}
+	r.starter.start(now)
 	r.letters.flush(r.writeCtx, now)
 	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
 }
@@ -232,11 +233,14 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	if at, ok := r.letters.due(); ok {
 		sooner(at)
 	}
+	if wait, ok := r.nextDelay(); ok {
+		sooner(now.Add(wait))
+	}
 	if r.reader.notBefore.After(now) {
 		sooner(r.reader.notBefore)
 	}
-	if !r.throttleAt.IsZero() {
-		sooner(r.throttleAt)
+	if !r.wakeAt.IsZero() {
+		sooner(r.wakeAt)
 	}
 	if r.stop.stopping {
 		sooner(r.stop.next(now))
@@ -252,7 +256,8 @@ func (r *runner) everySecond(now time.Time) {
 	if now.Before(r.lagAt) {
 		return
 	}
-	r.lagAt = now.Add(visitEvery(len(r.stuck)))
+	r.lagAt = now.Add(visitEvery(len(r.stuck) + len(r.delays.heap)/delaysPerBatch))
+	r.delays.findOldest()
 	r.holds.expire(now)
 	r.dropDiscarded()
 	r.returnRoom()

@@ -28,6 +28,8 @@ type Status struct {
 	Held      string `json:"held,omitempty"`
 	OutOfRoom bool   `json:"out_of_room,omitempty"` // as in Waiting
 
+	Queue *QueueStatus `json:"queue,omitempty"`
+
 	Latencies Latencies `json:"-"`
 }
 
@@ -41,29 +43,13 @@ func (c *Control) Status(ctx context.Context) (Status, error) {
 }
 
 func (r *runner) status(now time.Time) Status {
-	t, clusterNow := r.deps.Target.Status(), r.cfg.Now()
-	inCluster := func(local time.Time) time.Time {
-		if local.IsZero() {
-			return local
-		}
-		return clusterNow.Add(local.Sub(now))
-	}
-	s := Status{
-		LastSuccess: inCluster(t.LastOK), FailingSince: inCluster(t.FailingSince), Down: t.Open && now.Sub(t.OpenSince) >= downAfter,
-		InFlight: r.sched.inFlight, Retrying: len(r.sched.waiting) + r.sched.again.len(), Limited: r.limited, Pace: t.Pace,
-		RunsFor: now.Sub(r.began), OutOfRoom: r.loan.refused, Latencies: r.meter.latencies(),
-	}
-	if f := t.LastFailure; !f.At.IsZero() {
-		f.At, f.Reason = inCluster(f.At), oneLine(f.Reason)
-		s.LastFailure = &f
-	} else if !r.inherited.At.IsZero() {
-		s.LastFailure = new(r.inherited)
-	}
-	if next := r.nextAttempt(t.ProbeAt); next.After(now) {
-		s.NextAttempt = inCluster(next)
-	}
+	s := Status{RunsFor: now.Sub(r.began), OutOfRoom: r.loan.refused, Latencies: r.meter.latencies()}
+	r.starter.describe(&s, now)
 	if r.admitted.len() > 0 {
 		s.Oldest = time.Unix(0, r.admitted.front().accepted)
+	}
+	if delayed := time.Unix(0, r.delays.oldest.accepted); len(r.delays.heap) > 0 && (s.Oldest.IsZero() || delayed.Before(s.Oldest)) {
+		s.Oldest = delayed
 	}
 	switch {
 	case r.leaseLost:
@@ -79,8 +65,8 @@ func (r *runner) nextAttempt(probeAt time.Time) time.Time {
 	if r.sched.again.len()+r.sched.first.len() == 0 && len(r.sched.waiting) > 0 && r.sched.waiting[0].due.After(probeAt) {
 		return r.sched.waiting[0].due
 	}
-	if r.throttleAt.After(probeAt) { // the emitter's rate
-		return r.throttleAt
+	if r.wakeAt.After(probeAt) { // the emitter's rate
+		return r.wakeAt
 	}
 	return probeAt
 }

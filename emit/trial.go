@@ -24,6 +24,8 @@ func Try(ctx context.Context, e spec.Emitter, deps SinkDeps, id string) Result {
 	switch e.Kind {
 	case spec.KindWebhook:
 		return tryWebhook(ctx, e, deps, id)
+	case spec.KindQueue:
+		return Result{OK: true, Reason: "a queue has no destination to test; its workers connect to node.sqs"}
 	case spec.KindFile:
 		return tryDirectory(e, deps)
 	}

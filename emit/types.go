@@ -41,7 +41,7 @@ type Outcome struct {
 	// BatchID is the id of the whole batch. It is set for Dead and Poison, like Fingerprint.
 	BatchID     string
 	Fingerprint delivery.Fingerprint
-	// RetryAfter is the delay that the destination requested. It is set for Failed.
+	// RetryAfter is the delay that the destination requested, or the length of a lease. It is set for Failed.
 	RetryAfter time.Duration
 	// Head is the position of the first event, and Parked means that the retries are used up. They are set
 	// for Failed if the batch blocks a lane.

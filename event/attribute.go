@@ -103,7 +103,7 @@ func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 	if found {
 		return refuse(BadEvent, name, "given more than once")
 	}
-	if len(e.Extensions) >= MaxExtensions && !isOwn(name) && e.producers() >= MaxExtensions {
+	if n := len(e.Extensions); n >= maxStoredExtensions || n >= MaxExtensions && !isOwn(name) && e.producers() >= MaxExtensions {
 		return tooLarge(MaxExtensions, "more than %d extension attributes", MaxExtensions)
 	}
 	e.Extensions = slices.Insert(e.Extensions, at, Extension{Name: name, Value: value, Kind: kind})
@@ -112,7 +112,7 @@ func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 
 // isOwn reports whether the extension is reserved for the server.
 func isOwn(name string) bool {
-	return name == ExtensionIndex || name == ExtensionOrdinal || name == ExtensionInvalid
+	return name == ExtensionIndex || name == ExtensionOrdinal || name == ExtensionInvalid || strings.HasPrefix(name, ExtensionQueue)
 }
 
 // producers counts the producer's extensions. The server's own do not count towards the limit.

@@ -118,7 +118,7 @@ func (e *Event) SetType(value string) error {
 }
 
 func attributeOrHash(value string) string {
-	if value != "" && len(value) <= MaxAttributeBytes && checkText(value) == "" {
+	if value != "" && FitsAttribute(value) {
 		return value
 	}
 	sum := sha256.Sum256([]byte(value))

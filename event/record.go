@@ -22,6 +22,15 @@ func appendEvent(dst []byte, e *Event) []byte {
 	return append(appendAttributes(dst, e, true), e.Data...)
 }
 
+// AppendRecord appends the event in the format above, for a message between nodes.
+func (e *Event) AppendRecord(dst []byte) []byte { return appendEvent(dst, e) }
+
+// DecodeRecord is the inverse of AppendRecord. The event's data shares b.
+func DecodeRecord(b []byte) (e Event, err error) {
+	err = decodeEvent(b, &e)
+	return e, err
+}
+
 // recordBound returns a close upper bound for the size of appendEvent's output.
 func recordBound(e *Event) int {
 	const length = 10 // the longest uvarint
@@ -125,7 +134,7 @@ func attributesEnd(b []byte) (int, error) {
 		}
 	}
 	count, size := binary.Uvarint(b[i:])
-	if size <= 0 || count > MaxExtensions {
+	if size <= 0 || count > maxStoredExtensions {
 		return 0, errShort
 	}
 	i += size

@@ -131,7 +131,7 @@ func envelopeOf(channelIndex uint64, key HashKey, e *Event, poison bool, length 
 	if e.ServerID {
 		x.Flags |= FlagServerID
 	} else {
-		x.DedupKey = DedupKeyOf(key, channelIndex, e.Source, e.ID)
+		x.DedupKey = DedupKeyOf(key, channelIndex, e.Source, e.dedupID())
 	}
 	if poison {
 		x.Flags |= FlagPoison

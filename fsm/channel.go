@@ -129,7 +129,7 @@ func readChannel(s *state, id rowID, r *wire.Reader) {
 			r.Fail("emitter %q is not in the spec", e.name)
 			return
 		}
-		e.spec = c.spec.Emitters[i]
+		s.setSpec(e, &c.spec.Emitters[i])
 		c.emitters = append(c.emitters, e)
 	}
 	s.insertChannel(c)

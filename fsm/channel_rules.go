@@ -76,7 +76,11 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		res.Index, res.Version, version = c.index, c.version, c.version
 	}
 	switch {
-	case p.IfVersion != 0 && p.IfVersion != version:
+	case p.IfVersion == command.IfAbsent && c != nil:
+		res.Status, res.Message = command.VersionMismatch, "the channel exists"
+	case s.queueConflict(want) != "":
+		res.Status, res.Message = command.Malformed, s.queueConflict(want)
+	case p.IfVersion != 0 && p.IfVersion != command.IfAbsent && p.IfVersion != version:
 		res.Status = command.VersionMismatch
 		res.Message = fmt.Sprintf("the channel's version is %d, not %d", version, p.IfVersion)
 	case len(want.Emitters) > maxEmitters:
@@ -117,13 +121,13 @@ func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 		if !sameEmitter(&e.spec, want) {
 			s.cutOpen(e)
 			e.changeSelection(s, want.Selection())
-			e.spec = *want
+			s.setSpec(e, want)
 		}
 		s.mark(e.rowProgress)
 		return e
 	}
 	e := newEmitter(c, s.create(), want.Name)
-	e.spec = *want
+	s.setSpec(e, want)
 	e.need = s.startPoint(c, want.Start)
 	e.start = e.need.seq - 1
 	e.low, e.cut = e.start, e.start
@@ -177,6 +181,7 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 
 // forget removes the claims, job and dead-letter ids of an emitter that is being deleted.
 func (s *state) forget(e *emitter) {
+	s.unlistQueue(e)
 	s.endClaims(e, "the emitter was removed")
 	if j := s.jobs.using(e.ref()); j != nil {
 		s.endJob(j, command.JobAborted, "emitter "+e.name+" was removed")

@@ -31,6 +31,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes), needs: feature{level: 5, name: "the list of removed nodes"}},
 	command.KindSourceGap:     {rule: apply((*state).openGap), needs: feature{level: 5, name: "the gap of a source"}},
 	command.KindGapDecision:   {rule: apply((*state).decideGap), needs: feature{level: 5, name: "the gap of a source"}},
+	command.KindPurge:         {rule: apply((*state).purge), needs: feature{level: LevelQueues, name: "the purge of a queue"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

@@ -35,6 +35,7 @@ type emitter struct {
 	held uint64
 
 	delivered, dead, poison, discarded, lost uint64
+	moved                                    uint64 // the part of delivered that went to another queue
 
 	retries map[uint64]*retry // by the batch's first sequence number
 	letters []*letterRange    // ascending
@@ -99,13 +100,16 @@ func readEmitter(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 //
 //	key    channel, emitter
 //	value  low n, cut n, open events n, bytes n, since z, need: seq n, index n, stamp z, prev z, bytes n; delivered n,
-//	       dead n, poison n, discarded n, lost n
+//	       dead n, poison n, discarded n, lost n; if set: moved n
 func appendProgress(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, e.low), e.cut)
 	dst = wire.AppendInt(wire.AppendUint(wire.AppendUint(dst, e.open.events), e.open.bytes), e.open.since)
 	dst = appendPoint(dst, e.need, point{})
 	for _, n := range [...]uint64{e.delivered, e.dead, e.poison, e.discarded, e.lost} {
 		dst = wire.AppendUint(dst, n)
+	}
+	if e.moved > 0 {
+		dst = wire.AppendUint(dst, e.moved)
 	}
 	return dst, true
 }
@@ -115,6 +119,9 @@ func readProgress(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
 	e.need = readPoint(r, point{})
 	e.delivered, e.dead, e.poison, e.discarded, e.lost = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
+	if r.Len() > 0 {
+		e.moved = r.Uint()
+	}
 }
 
 // EmitterInfo describes an emitter.

@@ -26,6 +26,9 @@ const LevelSelection = 5
 // LevelGroups is the feature level from which dead letters have a fingerprint, and a job may have a command.Group.
 const LevelGroups = 5
 
+// LevelQueues is the feature level from which an emitter may be a queue, and an event may be addressed to one.
+const LevelQueues = 5
+
 // features lists the additions to the spec since level 1 (DESIGN 4.16). A new command has its level in commands.go.
 // A released line never changes, because every version must apply an old log in the same way.
 //
@@ -50,6 +53,7 @@ var features = []feature{
 	{level: 5, name: "webhook.mode", key: "emitters.webhook.mode"},
 	{level: 5, name: "inbound.hmac.timestamp_prefix", key: "inbound.hmac.timestamp_prefix"},
 	{level: 5, name: "inbound.hmac.timestamp_format", key: "inbound.hmac.timestamp_format"},
+	{level: LevelQueues, name: "a queue", key: "emitters.queue"},
 }
 
 // feature has exactly one of key and value, or neither in the line of a command.

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
+	"strings"
 
 	"penstock/event"
 	"penstock/internal/delivery"
@@ -36,6 +37,31 @@ func batchID(cluster [16]byte, ref delivery.EmitterRef, first, last event.Positi
 	id := hashID("penstock compaction 1", cluster[:], ref.ChannelIndex, ref.EmitterIndex,
 		first.Index, uint64(first.Ordinal), last.Index, uint64(last.Ordinal))
 	return hex.EncodeToString(id[:])
+}
+
+// MessageID returns the id under which SQS clients know the event at a position. It is a UUID of version 8 (RFC 9562).
+// The history's id keeps a restored cluster from giving an old id to a new event.
+//
+//	| index, low 48 bits, be | 0x80 | 0 | 0x80 | first 3 bytes of the cluster id | ordinal u32be |
+func (m *Machine) MessageID(p event.Position) string {
+	m.mu.RLock()
+	history := m.mu.clusterAt(p.Index)
+	m.mu.RUnlock()
+	id := [16]byte{8: 0x80, history[0], history[1], history[2]}
+	binary.BigEndian.PutUint64(id[:], p.Index<<16|0x8000)
+	binary.BigEndian.PutUint32(id[12:], p.Ordinal)
+	h := hex.EncodeToString(id[:])
+	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
+}
+
+// PositionOfMessage is the inverse of MessageID.
+func (m *Machine) PositionOfMessage(text string) (p event.Position, ok bool) {
+	id, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
+	if err != nil || len(id) != 16 {
+		return p, false
+	}
+	p = event.Position{Index: binary.BigEndian.Uint64(id) >> 16, Ordinal: binary.BigEndian.Uint32(id[12:])}
+	return p, m.MessageID(p) == text
 }
 
 func hashID(tag string, more []byte, nums ...uint64) [16]byte {

@@ -79,6 +79,7 @@ type BalanceRow struct {
 	Epoch    uint64
 	Paused   bool
 	Draining bool
+	Moved    uint64 // the part of Delivered that a redrive has put into another queue
 }
 
 // LedgerOf returns a consistent balance of a channel: emitters in spec order, then removed ones by age.
@@ -91,7 +92,9 @@ func (m *Machine) LedgerOf(name string) (Balance, bool) {
 	}
 	b := Balance{AppliedIndex: m.mu.index, Accepted: c.seq, Duplicates: c.duplicates}
 	for _, e := range c.emitters {
-		b.Rows = append(b.Rows, BalanceRow{LedgerRow: e.ledger(), Owner: e.owner, Epoch: e.epoch, Paused: e.paused, Draining: e.spec.Draining})
+		b.Rows = append(b.Rows, BalanceRow{
+			LedgerRow: e.ledger(), Owner: e.owner, Epoch: e.epoch, Paused: e.paused, Draining: e.spec.Draining, Moved: e.moved,
+		})
 	}
 	for _, r := range c.retired {
 		b.Rows = append(b.Rows, BalanceRow{LedgerRow: r})

@@ -64,6 +64,9 @@ func (e *emitter) validOutcome(o *command.Outcome, level uint64) bool {
 	if o.Kind == delivery.Filtered && level < LevelSelection {
 		return false
 	}
+	if (o.Kind == delivery.Moved || o.Class == delivery.ClassLease) && level < LevelQueues {
+		return false
+	}
 	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+windowAt(level) {
 		return false
 	}
@@ -83,18 +86,22 @@ func (e *emitter) validOutcome(o *command.Outcome, level uint64) bool {
 
 func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 	switch o.Kind {
-	case delivery.Delivered, delivery.Lost:
+	case delivery.Delivered:
+		e.delivered += s.resolveRange(e, o, nil)
+	case delivery.Lost:
+		e.lost += s.resolveRange(e, o, nil)
+	case delivery.Moved:
 		n := s.resolveRange(e, o, nil)
-		if o.Kind == delivery.Delivered {
-			e.delivered += n
-		} else {
-			e.lost += n
-		}
+		e.delivered, e.moved = e.delivered+n, e.moved+n
+	case delivery.Filtered:
+		s.updateLetters(e, o)
+		e.routing.filtered += s.resolveRange(e, o, nil)
+		s.mark(e.rowRouting())
 	case delivery.Dead, delivery.Poison:
 		s.addLetters(e, o)
 	case delivery.Failed, delivery.Attempted:
 		s.noteAttempt(e, o)
-	case delivery.Replayed, delivery.ReplayFailed, delivery.Discarded, delivery.Filtered:
+	case delivery.Replayed, delivery.ReplayFailed, delivery.Discarded:
 		s.updateLetters(e, o)
 	}
 }

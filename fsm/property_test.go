@@ -220,7 +220,7 @@ func (d *driver) command() command.Command {
 // operator makes a command about audit, replay or discard.
 func (d *driver) operator() command.Command {
 	id := [16]byte{byte(d.n(0, 4, "intent"))}
-	what := d.n(0, 6, "act")
+	what := d.n(0, 8, "act")
 	emitters := d.m.Emitters()
 	switch {
 	case what == 0 && d.n(0, 2, "removal") == 0:
@@ -242,6 +242,8 @@ func (d *driver) operator() command.Command {
 	switch what {
 	case 3:
 		return command.Discard{EmitterRef: e.EmitterRef, Intent: id, Seqs: seqs}
+	case 7, 8:
+		return command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.CutSeq), "last"))}
 	case 4:
 		return command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
 	}
@@ -301,6 +303,9 @@ func (d *driver) spec() spec.Channel {
 		}
 		e := fileEmitter(fmt.Sprintf("e%d", i), d.n(1, 6, "events"), spec.Size(d.n(0, 1, "limited")*d.n(1, 300, "bytes")),
 			spec.Duration(int64(d.n(0, 3, "linger"))*second))
+		if i == 2 && d.n(0, 3, "queue") == 0 {
+			e = spec.NewQueue("q", "Q")
+		}
 		e.Start = []string{"latest", "earliest", "7"}[d.n(0, 2, "start")]
 		emitters = append(emitters, e)
 	}
@@ -348,7 +353,7 @@ func (d *driver) outcomes() command.Command {
 	mc := d.model.channels[e.ChannelIndex]
 	o := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
 	for range d.n(1, 3, "outcomes") {
-		out := command.Outcome{Kind: delivery.Kind(d.n(1, 10, "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
+		out := command.Outcome{Kind: delivery.Kind(d.n(1, int(delivery.Moved), "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
 		runs := d.m.Batches(e.EmitterRef, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
 		switch {
 		case d.n(0, 4, "anything") == 0 && e.CutSeq > e.StartSeq:
@@ -393,6 +398,14 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 		}
 	case command.Carry:
 		d.learnCarry(c, result)
+	case command.Purge:
+		res, err := command.DecodePlainResult(result)
+		require.NoError(d, err)
+		for seq := uint64(1); res.Status == command.OK && seq <= c.Last; seq++ {
+			if states := d.model.channels[c.ChannelIndex].emitters[c.EmitterIndex].states; states[seq] == "" {
+				states[seq] = "discarded"
+			}
+		}
 	case command.Discard:
 		res, err := command.DecodeLettersResult(result)
 		require.NoError(d, err)
@@ -493,7 +506,7 @@ func (d *driver) learnOutcomes(o command.Outcomes) {
 		for seq := out.First; seq <= out.Last; seq++ {
 			state := e.states[seq]
 			switch {
-			case state == "" && out.Kind == delivery.Delivered:
+			case state == "" && (out.Kind == delivery.Delivered || out.Kind == delivery.Moved):
 				e.states[seq] = "delivered"
 			case state == "" && (out.Kind == delivery.Dead || out.Kind == delivery.Poison || out.Kind == delivery.Lost):
 				e.states[seq] = out.Kind.String()
@@ -501,7 +514,7 @@ func (d *driver) learnOutcomes(o command.Outcomes) {
 				e.states[seq] = "delivered"
 			case (state == "dead" || state == "poison") && out.Kind == delivery.Discarded:
 				e.states[seq] = "discarded"
-			case (state == "dead" || state == "poison") && out.Kind == delivery.Filtered:
+			case (state == "" || state == "dead" || state == "poison") && out.Kind == delivery.Filtered:
 				e.states[seq] = "filtered"
 			}
 		}

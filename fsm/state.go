@@ -33,6 +33,7 @@ type state struct {
 	names    map[string]*channel
 	order    []*channel // by creation index
 	sources  sources
+	queues   map[string]*emitter // by the queue's name; follows from the rows
 
 	removedNodes []string
 
@@ -73,7 +74,7 @@ type entryState struct {
 
 func newState() *state {
 	s := &state{
-		tracker: newTracker(), channels: map[uint64]*channel{}, names: map[string]*channel{},
+		tracker: newTracker(), channels: map[uint64]*channel{}, names: map[string]*channel{}, queues: map[string]*emitter{},
 		rejects: map[uint64]*EntryRejects{}, audit: newAudit(), closedLetters: newClosedLetters(), open: map[[16]byte]letterRef{},
 		locations: locations{counts: map[uint64]int{}},
 	}

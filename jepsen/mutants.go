@@ -45,6 +45,8 @@ func hunts() map[mutant.Name]hunt {
 		mutant.VoteNotPersisted:     {[]string{"kill-all", "kill"}, 30 * time.Second, nil, append([]string{"leaders and terms", "reactions"}, lost...)}, // a node refuses a vote that is older than its log
 		mutant.CommitBeforeOwnFsync: {[]string{"power-unsynced"}, 60 * time.Second, unordered, lost},
 		mutant.WallClockLeads:       {[]string{"clocks"}, 40 * time.Second, apart, []string{"cluster time", "dedup windows", "retry budgets"}},
+		mutant.AckBeforeCommit:      {[]string{"partition"}, 50 * time.Second, queues, []string{"queues"}},
+		mutant.LeasesForgotten:      {[]string{"restart", "kill"}, 25 * time.Second, queues, []string{"queues"}},
 	}
 }
 
@@ -72,6 +74,9 @@ func (h hunt) control(o runner.Options) mutant.Name {
 func (h hunt) catches(v check.Verdict) bool {
 	return v.Verdict == check.Fail && slices.ContainsFunc(failed(v), func(name string) bool { return slices.Contains(h.by, name) })
 }
+
+// queues adds senders and workers.
+func queues(o *runner.Options) { o.Workload = "queues" }
 
 // small makes segments and snapshots frequent.
 func small(o *runner.Options) { o.Segment, o.Snapshot = "1MiB", "1MiB" }

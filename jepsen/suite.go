@@ -37,6 +37,7 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 			{"network", []string{"partition", "partition-oneway", "loss", "delay", "reset"}, 50 * time.Second, 3, "ext4", slow, ""},
 			{"disk", []string{"fsync-slow", "fsync-fail", "dest-fail"}, 40 * time.Second, 3, "xfs", slow, ""},
 			{"clocks", []string{"clocks"}, 40 * time.Second, 3, "ext4", func(o *runner.Options) { slow(o); apart(o) }, ""},
+			{"queues", []string{"kill", "partition", "power"}, 25 * time.Second, 3, "ext4", func(o *runner.Options) { slow(o); queues(o) }, ""},
 			onBucket("bucket", 24*time.Second, slow),
 		}
 	}
@@ -63,6 +64,8 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 	list = append(list,
 		scenario{name: "clocks", nemesis: []string{"clocks"}, time: 200 * time.Second, nodes: 3, fs: "ext4", tune: func(o *runner.Options) { apart(o); o.Window = time.Minute }},
 		scenario{name: "clocks, slow start", nemesis: []string{"clocks"}, time: 40 * time.Second, nodes: 3, fs: "ext4", tune: slowStart},
+		scenario{name: "queues", nemesis: []string{"kill", "restart", "partition", "power", "power-all"}, time: 90 * time.Second, nodes: 3, fs: "ext4", tune: queues},
+		scenario{name: "queues, clocks", nemesis: []string{"clocks"}, time: 40 * time.Second, nodes: 3, fs: "ext4", tune: func(o *runner.Options) { apart(o); queues(o) }},
 		scenario{name: "mixed on ext4", nemesis: []string{"mixed"}, time: mixed, nodes: 3, fs: "ext4"},
 		scenario{name: "mixed on xfs, 5 nodes", nemesis: []string{"mixed"}, time: mixed, nodes: 5, fs: "xfs"})
 	for _, c := range runner.Cases() {

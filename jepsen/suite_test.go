@@ -79,7 +79,7 @@ func TestTheLongSuiteHasEveryKindAloneAndMixed(t *testing.T) {
 	for _, f := range nemesis.Kinds() {
 		require.True(t, alone[f.Name], f.Name)
 	}
-	require.Equal(t, 5, mixed, "two on a cluster, three on a bucket")
+	require.Equal(t, 6, mixed, "two on a cluster, one with queues, three on a bucket")
 	require.Equal(t, len(runner.Cases()), cases)
 }
 

@@ -46,7 +46,7 @@ func startExposed(t *testing.T, cfg config.Config) exposed {
 	require.NoError(t, err)
 	listener := bubble.Listen(t, cfg.Node.HTTP)
 	go func() {
-		r.done <- n.serve(ctx, listener)
+		r.done <- n.serve(ctx, listener, nil)
 		close(r.done)
 	}()
 	e := exposed{r, n}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 	"time"
 
 	"penstock/cluster/datadir"
@@ -46,7 +47,7 @@ func (n *Node) delayDrain() {
 // drain stops the node in the order required by DESIGN 7. It rejects new work, answers accepted requests,
 // commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it write the
 // clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
-func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
+func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -69,7 +70,7 @@ func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan str
 	if err := n.cluster.Drain(ctx); err != nil {
 		n.log.Warn("leadership not handed over", "error", err)
 	}
-	n.stopServing(server)
+	n.stopServing(servers)
 	failed("close", n.closeParts())
 	return n.leave(failures)
 }
@@ -151,12 +152,18 @@ func waitLoops(ctx context.Context, atRest, loopsDone <-chan struct{}, leave tim
 }
 
 // stopServing flushes responses, closes all connections, and waits for handlers that use the log and state.
-func (n *Node) stopServing(server *http.Server) {
+func (n *Node) stopServing(servers []*http.Server) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
 	defer cancel()
-	if err := server.Shutdown(ctx); err != nil {
-		_ = server.Close()
+	var stopping sync.WaitGroup
+	for _, server := range servers {
+		stopping.Go(func() {
+			if err := server.Shutdown(ctx); err != nil {
+				_ = server.Close()
+			}
+		})
 	}
+	stopping.Wait()
 	quiet, cancelQuiet := context.WithTimeout(context.Background(), shutdownLimit)
 	defer cancelQuiet()
 	if err := n.api.WaitQuiet(quiet); err != nil {

@@ -33,6 +33,7 @@ import (
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/dispatch/owner"
+	"penstock/node/dispatch/queue"
 	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
 	"penstock/node/history"
@@ -80,7 +81,7 @@ type Node struct {
 	registry    *prometheus.Registry
 	access      *access.Authorizer
 	tls         *tlsPorts
-	listener    *listen.Listener
+	listeners   []*listen.Listener // of the HTTP port, and of the SQS port if it is on
 	descriptors *listen.Descriptors
 	cluster     *cluster.Cluster
 	volume      *dlq.Volume
@@ -93,6 +94,7 @@ type Node struct {
 	sampler     *history.Sampler
 	diagnosis   *diagnose.Service
 	jobs        *job.Service
+	queues      *queue.Service
 	runners     *owner.Runners
 	router      *routing.Router
 	filters     *routing.Workers
@@ -254,6 +256,7 @@ func (n *Node) openRunners() {
 	n.openPlugins()
 	n.openIngest()
 	n.openSources()
+	n.queues = queue.New(queue.Deps{Machine: n.machine, Cluster: n.cluster, Append: n.ingest.Copy})
 	sinks := n.sinkDeps()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
@@ -266,12 +269,13 @@ func (n *Node) openRunners() {
 		CaughtUp: func() bool { return n.cluster.Status().Ready }, ReadIndex: n.cluster.ReadIndex,
 		Lease: leaseOf(n.cluster), Dead: n.volume, Sources: n.sources, Filters: n.filters,
 		Rows:  owner.NewRowGate(n.machine, int64(n.cfg.DeadLetter.MaxOpen)),
-		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
+		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays, Redrive: n.queues.Redrive,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
 		Overfull:   func(e fsm.EmitterInfo) bool { return n.retention.Overfull(e) },
 		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.MemberID()) },
 	})
+	n.queues.Serve(n.runners)
 	n.router = routing.New(routing.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Workers: n.filters,
 		Metrics: n.registry, Logger: n.log,
@@ -299,9 +303,10 @@ func (n *Node) openAPI() {
 		Alive:  n.filters.Check,
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage, InDataDir: n.sinkDeps().InDataDir,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: reader, Log: n.wal, Ready: n.ready,
-		Ingest: n.ingest, Explain: explain.New(n.machine, reader, n.deadLetters), Cores: n.cores,
+		Ingest: n.ingest, Explain: explain.New(n.machine, reader, n.deadLetters, n.cluster.Now), Cores: n.cores,
 		Diagnosis: n.diagnosis, Catalog: n.catalog, Search: search.New(n.machine, reader, n.filters),
 		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
+		Queues: n.queues, ServesSQS: n.cfg.Node.SQS != "", TraceReceive: n.tracer.Receive,
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Plugins: n.plugins, Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})

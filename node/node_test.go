@@ -81,6 +81,7 @@ type running struct {
 	ready   chan Info
 	standby chan struct{} // closed when it has become one
 	done    chan error
+	token   string // of its requests
 	stdout  bytes.Buffer
 	log     bytes.Buffer
 }
@@ -133,6 +134,9 @@ func (r *running) request(method, path, contentType string, body io.Reader) (int
 	req, err := http.NewRequest(method, "http://"+r.cfg.Node.HTTP+path, body)
 	require.NoError(r.t, err)
 	req.Header.Set("Content-Type", contentType)
+	if r.token != "" {
+		req.Header.Set("Authorization", "Bearer "+r.token)
+	}
 	resp, err := bubble.Client(r.t).Do(req)
 	require.NoError(r.t, err)
 	defer resp.Body.Close()
@@ -294,7 +298,7 @@ func TestAFailedListenerIsDrainedLikeASignal(t *testing.T) {
 		cfg := single(t)
 		n := opened(t, cfg)
 		broken := errors.New("too many open files, for good")
-		err := n.serve(context.Background(), &failing{Listener: bubble.Listen(t, "127.0.0.1:0"), err: broken})
+		err := n.serve(context.Background(), &failing{Listener: bubble.Listen(t, "127.0.0.1:0"), err: broken}, nil)
 		require.ErrorIs(t, err, broken)
 		require.Equal(t, 1, ExitCode(err))
 		require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName), "nothing was left undone")
@@ -314,7 +318,7 @@ func TestADrainThatCannotCommitOutcomesFailsWithoutAMarker(t *testing.T) {
 		cfg.Drain = spec.Duration(50 * time.Millisecond)
 		n := opened(t, cfg)
 		never := make(chan struct{})
-		err := n.drain(&http.Server{}, func() {}, never)
+		err := n.drain(nil, func() {}, never)
 		require.Equal(t, datadir.ExitDrainFailed, ExitCode(err))
 		require.ErrorContains(t, err, "commit known outcomes")
 		require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))

@@ -88,5 +88,5 @@ func lines(changes []config.Change) []string {
 
 // fitConnections applies the running limits to the HTTP port. After the loops have started, only reloads may call it.
 func (n *Node) fitConnections() {
-	n.descriptors.Fit(n.listener, listen.LimitsOf(n.running.Limits), n.log)
+	n.descriptors.Fit(n.listeners, listen.LimitsOf(n.running.Limits), n.log)
 }

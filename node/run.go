@@ -55,6 +55,7 @@ type Options struct {
 type Info struct {
 	NodeID string
 	HTTP   string
+	SQS    string // "" if that port is off
 	// Progress returns an error if this node itself is stuck. A supervisor may then restart it.
 	Progress func(context.Context) error
 }
@@ -106,37 +107,47 @@ func (n *Node) run(ctx context.Context) error {
 		return errors.Join(err, listener.Close(), n.close())
 	}
 	defer stopDebug()
-	return n.serve(ctx, listener)
+	var sqs net.Listener
+	if addr := n.cfg.Node.SQS; addr != "" {
+		if sqs, err = n.opts.Network.Listen(net.ListenConfig{}, addr); err != nil {
+			return errors.Join(listenError("node.sqs", addr, err), listener.Close(), n.close())
+		}
+	}
+	return n.serve(ctx, listener, sqs)
 }
 
-// serve serves until ctx ends, the listener fails or the node is removed. It then drains the node.
-func (n *Node) serve(ctx context.Context, listener net.Listener) error {
+// serve serves until ctx ends, a listener fails or the node is removed. It then drains the node. sqs may be nil.
+func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	server := n.server(n.withConsole(n.api, n.clusterSecret), n.api.Longest())
-	served := make(chan error, 1)
-	n.descriptors = listen.NewDescriptors()
-	n.listener = listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
-	n.registry.MustRegister(n.listener.Metric())
+	servers, served := []*http.Server{server}, make(chan error, 2)
+	info, limited := Info{NodeID: n.cfg.Node.ID, HTTP: listener.Addr().String()}, listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
+	n.descriptors, n.listeners = listen.NewDescriptors(), []*listen.Listener{limited}
+	n.registry.MustRegister(limited.Metric())
+	if sqs != nil {
+		servers, info.SQS = append(servers, n.serveSQS(sqs, served)), sqs.Addr().String()
+		n.log.Info("serving queues", "sqs", info.SQS)
+	}
 	n.fitConnections()
-	go func() { served <- n.tls.http.Serve(server, n.listener, listen.Serve) }()
+	go func() { served <- n.tls.http.Serve(server, limited, listen.Serve) }()
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
 	done := n.startLoops(background)
-	go n.announce(background, listener.Addr().String())
+	go n.announce(background, info)
 	n.log.Info("node started", append([]any{"http", listener.Addr().String()}, n.origin()...)...)
 
 	select {
 	case <-ctx.Done():
 		n.delayDrain()
 	case err := <-served:
-		return errors.Join(fmt.Errorf("serve HTTP: %w", err), n.drain(server, stop, done))
+		return errors.Join(fmt.Errorf("serve HTTP: %w", err), n.drain(servers, stop, done))
 	case err := <-n.removed:
 		n.log.Warn("this node was removed; draining and stopping", "error", err)
-		if err := n.drain(server, stop, done); err != nil {
+		if err := n.drain(servers, stop, done); err != nil {
 			n.log.Warn("cannot drain the removed node", "error", err)
 		}
 		return datadir.ExitDuring(datadir.ExitRemoved, "run", err)
 	}
-	return n.drain(server, stop, done)
+	return n.drain(servers, stop, done)
 }
 
 // origin returns log attributes that describe the previous stop.
@@ -164,13 +175,14 @@ func (n *Node) server(handler http.Handler, longest time.Duration) *http.Server 
 }
 
 // announce calls Options.Ready when the node first becomes ready.
-func (n *Node) announce(ctx context.Context, addr string) {
+func (n *Node) announce(ctx context.Context, info Info) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		if n.ready() == nil {
-			n.log.Info("node ready", "http", addr)
-			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: n.liveness()})
+			n.log.Info("node ready", "http", info.HTTP)
+			info.Progress = n.liveness()
+			n.opts.Ready(info)
 			return
 		}
 		select {

@@ -19,7 +19,7 @@ type Emitter struct {
 	Channel string `json:"channel"`
 	Name    string `json:"name"`
 	Kind    string `json:"kind"`
-	// Destination is a webhook's scheme and host, a directory, or the name of a plugin.
+	// Destination is a webhook's scheme and host, a directory, or the name of a plugin or a queue.
 	Destination string    `json:"destination,omitempty"`
 	State       string    `json:"state"`
 	Detail      string    `json:"detail,omitempty"` // what it waits for, unless it is ok
@@ -41,6 +41,7 @@ type Emitter struct {
 	InFlight    int       `json:"in_flight"`             // running attempts
 	Retrying    int       `json:"retrying"`              // batches that wait for their next attempt
 	Pace        float64   `json:"pace,omitempty"`        // requests per second, while rate limits slow it
+	Queue       *Queue    `json:"queue,omitempty"`
 }
 
 // EmitterList has emitters by channel, and then in the order of the spec.
@@ -53,6 +54,19 @@ type EmitterList struct {
 type EmitterDetail struct {
 	Emitter
 	Findings []Finding `json:"findings"`
+}
+
+// Queue is the owner's view of a queue. Waiting, Leased and Delayed add up to the ledger's pending events.
+type Queue struct {
+	Waiting     uint64    `json:"waiting"`
+	Leased      uint64    `json:"leased"`
+	Delayed     uint64    `json:"delayed"`
+	LastReceive time.Time `json:"last_receive,omitzero"`
+}
+
+// Purged is the answer to the purge of a queue.
+type Purged struct {
+	Discarded uint64 `json:"discarded"`
 }
 
 // Retried is the answer to a retry of an emitter. The attempts start at once, but the answer does not wait for them.

@@ -22,7 +22,7 @@ channels:
     #   max_unresolved: 0          # limit of one emitter's backlog; 0 is three quarters of the log
     emitters:
       - name: billing
-        kind: webhook              # webhook | file | stdout | plugin
+        kind: webhook              # webhook | file | stdout | plugin | queue
         # start: latest            # latest | earliest | an index of the log
         # idempotent_by: event-id  # event-id | compaction-id | none: how the destination detects repeats
         # concurrency: 16          # attempts in flight

@@ -35,6 +35,9 @@ const devStep = 10
 // demoPort is the distance of the demo's receiver from the first port.
 const demoPort = 4
 
+// sqsPort is the same for the SQS port, which only the first node has.
+const sqsPort = 5
+
 type devOptions struct {
 	nodes    int
 	data     string
@@ -50,6 +53,7 @@ func (a *app) devCommand() *cobra.Command {
 		Short: "Run a whole cluster in one process, for development",
 		Long: `Run a real Raft cluster on loopback, with a sample channel named demo that writes files to DIR/out.
 Each node uses four ports, starting at 7070, 7080, 7090 and so on. A READY line appears when you can send events.
+The first node also serves queues, in the protocol of SQS, at port 7075.
 Without --data, the cluster uses a temporary directory and deletes it on exit.
 
 With --demo, a sample shop sends a few events a second to the channels orders and shipments. One of its destinations
@@ -155,6 +159,9 @@ func devConfig(o devOptions, i int) config.Config {
 	c.Node.ID = "n" + strconv.Itoa(i+1)
 	c.Node.DataDir = filepath.Join(o.data, c.Node.ID)
 	c.Node.HTTP, c.Node.Raft, c.Node.Gossip, c.Node.Debug = addr(i, 0), addr(i, 1), addr(i, 2), addr(i, 3)
+	if i == 0 {
+		c.Node.SQS = addr(0, sqsPort)
+	}
 	c.Cluster.Name = "dev"
 	c.WAL.SegmentBytes = 16 << 20 // small, because all nodes zero-fill their segments at once on one disk
 	if o.nodes == 1 {
@@ -215,10 +222,12 @@ func (a *app) welcome(ctx context.Context, o devOptions, configs []config.Config
 	if a.output == "json" {
 		err = json.NewEncoder(a.stdout).Encode(map[string]any{
 			"ready": true, "addresses": addresses, "channel": ch.Name, "data": o.data, "out": out, "console": console,
+			"sqs": "http://" + configs[0].Node.SQS,
 		})
 	} else {
 		fmt.Fprintf(a.stdout, "READY %s channel=%s out=%s\n", strings.Join(addresses, ","), ch.Name, out)
 		a.talk("console: %s", console)
+		a.talk("queues: aws --endpoint-url http://%s --region us-east-1 --no-sign-request sqs create-queue --queue-name jobs", configs[0].Node.SQS)
 		a.talk("try: echo '{\"hello\":\"world\"}' | penstock send demo --addr %s; penstock ledger --addr %s; press Ctrl-C to stop", addresses[0], addresses[0])
 	}
 	if err != nil || !o.demo {

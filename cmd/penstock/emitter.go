@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -18,7 +19,7 @@ import (
 func (a *app) emitterCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "emitter", Short: "Show, test, retry, pause and resume emitters"})
 	paused := flagOf{kind: "emitter", name: "paused", done: "done", set: (*client.Client).PauseEmitter, all: emitterNames}
-	c.AddCommand(a.emitterList(), a.emitterShow(), a.emitterTest(), a.emitterRetry(),
+	c.AddCommand(a.emitterList(), a.emitterShow(), a.emitterTest(), a.emitterRetry(), a.emitterPurge(),
 		paused.command(a, "pause", "Pause an emitter, or all of a channel; their deliveries stay pending", true),
 		paused.command(a, "resume", "Resume a paused emitter, or all of a channel", false))
 	return c
@@ -95,7 +96,15 @@ func (p *page) emitter(e apitype.Emitter) {
 	p.field("destination", strings.TrimSpace(e.Kind+" "+e.Destination))
 	p.field("owner", l.Owner)
 	p.field("delivered", fmt.Sprintf("%s in all, %s a second", words.Number(l.Delivered), words.Rate(e.Recent.Delivered)))
-	p.field("pending", fmt.Sprintf("%s; %s running, %s waiting", words.Number(l.Pending), words.Count(e.InFlight, "attempt"), words.Number(e.Retrying)))
+	if l.Moved > 0 {
+		p.field("moved", words.Number(l.Moved)+" of those went to another queue, because their receives were used up")
+	}
+	if q := e.Queue; q != nil {
+		p.field("pending", fmt.Sprintf("%s; %s waiting, %s leased, %s delayed", words.Number(l.Pending), words.Number(q.Waiting), words.Number(q.Leased), words.Number(q.Delayed)))
+		p.field("last receive", when(q.LastReceive))
+	} else {
+		p.field("pending", fmt.Sprintf("%s; %s running, %s waiting", words.Number(l.Pending), words.Count(e.InFlight, "attempt"), words.Number(e.Retrying)))
+	}
 	p.field("oldest", when(e.OldestPending))
 	if b := e.Backlog; b != nil && b.Bytes > 0 {
 		p.field("backlog", words.Bytes(b.Bytes)+" of "+words.Bytes(b.LimitBytes))
@@ -143,6 +152,24 @@ The exit code is 1 if the test fails.`,
 			}), failed)
 		})
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
+	return c
+}
+
+func (a *app) emitterPurge() *cobra.Command {
+	var reason string
+	c := a.emitterVerb("purge", "Discard all waiting, leased and delayed events of a queue",
+		"Discard the pending events of a queue. The ledger counts them as discarded. Dead letters stay.",
+		func(ctx context.Context, c *client.Client, channel, name string) error {
+			if reason == "" {
+				return usageError{errors.New("--reason is required, because a purge discards events")}
+			}
+			purged, err := c.PurgeQueue(ctx, channel, name, reason)
+			if err != nil {
+				return err
+			}
+			return a.present(purged, func(p *page) { p.line(bold, channel+"/"+name+": discarded "+words.Count(purged.Discarded, "event")) })
+		})
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail; required")
 	return c
 }
 

@@ -65,7 +65,7 @@ func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason
 		return r, err
 	}
 	r.Emitter, r.Result = before, retryRequested
-	if r.Retried, err = c.RetryEmitter(ctx, channel, name, reason); err != nil || wait <= 0 {
+	if r.Retried, err = c.RetryEmitter(ctx, channel, name, reason); err != nil || wait <= 0 || before.Queue != nil && r.Keys > 0 { // a worker may come tomorrow
 		return r, err
 	}
 	if r.Keys == 0 && (before.Ledger.Pending == 0 || before.State == apitype.EmitterOK && before.Retrying == 0) {

@@ -10,6 +10,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/words"
 )
 
 func (a *app) ledgerCommand() *cobra.Command {
@@ -70,6 +71,9 @@ func (a *app) printLedgers(ledgers []apitype.Ledger) error {
 		balanced = balanced && l.Balanced
 		for _, e := range l.Emitters {
 			balanced = balanced && holds(e)
+			if e.Moved > 0 && a.output != "json" {
+				a.warnOf(l.Channel+"/"+e.Emitter, []string{"DELIVERED includes " + words.Count(e.Moved, "event") + " that a redrive has moved to another queue"})
+			}
 			if e.Parked > 0 && a.output != "json" {
 				a.warnOf(l.Channel+"/"+e.Emitter, []string{"parked events block their keys; see why with: penstock dlq --channel " + l.Channel})
 			}

@@ -2,11 +2,13 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -41,19 +43,26 @@ func (a *app) tokenCommand() *cobra.Command {
 func (a *app) tokenNew() *cobra.Command {
 	var e access.Entry
 	var write, add string
+	var accessKey bool
 	c := &cobra.Command{
 		Use:   "new NAME --allow ROLE[:CHANNEL]...",
 		Short: "Generate a token and its entry for the token file",
 		Long: `Generate a random token and an entry with its hash. Give the token to its user; Penstock keeps no copy.
 Add the entry to the token file (auth.tokens) on every node, or let --write and --add store both.
 
-Roles: producer:CHANNEL, consumer:CHANNEL, viewer, operator, admin. A * at the end of a channel matches any
-ending. --deny overrides --allow.`,
+Roles: producer:CHANNEL, consumer:CHANNEL, worker:QUEUE, viewer, operator, admin. A * at the end of a name matches
+any ending. --deny overrides --allow.
+
+With --access-key, generate a key for SQS clients instead. Every node needs its secret too. The entry refers to the
+file of --write, unless --secret-ref names the place where the nodes will find it.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, list []string) error {
 			e.Name = list[0]
 			if add != "" && write == "" {
 				return usageError{errors.New("--add requires --write, which names the file for the token itself")}
+			}
+			if err := prepareKey(&e.AccessKey, accessKey, write); err != nil {
+				return err
 			}
 			return a.issueToken(e, write, add)
 		},
@@ -62,9 +71,26 @@ ending. --deny overrides --allow.`,
 	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "role to deny even if --allow grants it; may be repeated")
 	c.Flags().Int64Var(&e.Quota.Events, "quota-events", 0, "events per second that each node accepts from this token; 0: no limit")
 	c.Flags().TextVar(&e.Quota.Bytes, "quota-bytes", e.Quota.Bytes, "the same for the `size` of the events, as 10MiB")
+	c.Flags().BoolVar(&accessKey, "access-key", false, "generate an access key for the SQS port (requires --write)")
+	c.Flags().StringVar(&e.AccessKey.Secret, "secret-ref", "", "where the nodes read the access key's secret: '${file:PATH}' or '${env:NAME}'")
 	c.Flags().StringVar(&write, "write", "", "write the token to this new file (mode 0600) instead of printing it")
 	c.Flags().StringVar(&add, "add", "", "append the entry to this token file, creating it if needed (requires --write)")
 	return c
+}
+
+// prepareKey completes the access key of a new entry, if one is wanted.
+func prepareKey(key *access.AccessKey, wanted bool, write string) error {
+	switch {
+	case !wanted && key.Secret != "":
+		return usageError{errors.New("--secret-ref requires --access-key")}
+	case !wanted:
+		return nil
+	case write == "":
+		return usageError{errors.New("--access-key requires --write, which names the file for the secret")}
+	}
+	path, err := filepath.Abs(write)
+	key.ID, key.Secret = access.NewKeyID(), cmp.Or(key.Secret, "${file:"+path+"}")
+	return err
 }
 
 // issueToken generates a token for e. It stores the token in the file write and the entry in the file add, and
@@ -75,7 +101,9 @@ func (a *app) issueToken(e access.Entry, write, add string) error {
 	if err != nil {
 		return err
 	}
-	e.Hash = hash
+	if e.AccessKey.ID == "" {
+		e.Hash = hash
+	}
 	text, err := yaml.MarshalWithOptions(map[string]any{"tokens": []access.Entry{e}}, yaml.IndentSequence(true))
 	if err != nil {
 		return err
@@ -99,11 +127,17 @@ func (a *app) issueToken(e access.Entry, write, add string) error {
 		if err := appendTo(add, table); err != nil {
 			return errors.Join(err, os.Remove(write)) // a token without an entry is useless
 		}
-		return a.print(map[string]any{"name": e.Name, "file": write, "table": add}, func(w io.Writer) {
-			fmt.Fprintf(w, "%s: the token is in %s, its entry in %s\n", e.Name, write, add)
-		})
+		return a.printStored(e, write, add)
 	}
 	return a.printToken(token, e, string(text))
+}
+
+func (a *app) printStored(e access.Entry, file, table string) error {
+	v, what := map[string]any{"name": e.Name, "file": file, "table": table}, "the token"
+	if id := e.AccessKey.ID; id != "" {
+		v["access_key_id"], what = id, "the access key id is "+id+"; the secret"
+	}
+	return a.print(v, func(w io.Writer) { fmt.Fprintf(w, "%s: %s is in %s, its entry in %s\n", e.Name, what, file, table) })
 }
 
 func (a *app) printToken(token string, e access.Entry, text string) error {
@@ -136,7 +170,7 @@ func tableWith(path, text string) ([]byte, error) {
 	if bytes.Contains(old, []byte("\n- ")) { // the list is not indented
 		entry = strings.ReplaceAll(strings.TrimPrefix(entry, "  "), "\n  ", "\n")
 	}
-	if !bytes.Contains(old, []byte("sha256:")) { // the file has only the sections oidc and certificates
+	if tokens, _ := tokensIn(old); len(tokens) == 0 { // the file has only the sections oidc and certificates
 		entry = text
 	}
 	if old[len(old)-1] != '\n' {

@@ -64,6 +64,9 @@ func (a *app) tokenList() *cobra.Command {
 
 func entryJSONOf(e access.Entry) map[string]any {
 	v := map[string]any{"name": e.Name, "allow": e.Allow, "deny": append([]string{}, e.Deny...)}
+	if e.AccessKey.ID != "" {
+		v["access_key_id"] = e.AccessKey.ID
+	}
 	if e.Quota != (access.Quota{}) {
 		v["quota"] = map[string]any{"events": e.Quota.Events, "bytes": e.Quota.Bytes}
 	}

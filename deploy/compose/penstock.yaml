@@ -5,7 +5,8 @@ node:
   http: 0.0.0.0:7070
   raft: 0.0.0.0:7071
   gossip: 0.0.0.0:7072
-  # For HTTP only, which docker-compose.yml publishes on loopback. Remove this line together with "http: off" below.
+  sqs: 0.0.0.0:7075
+  # For HTTP and SQS only, which docker-compose.yml publishes on loopback. Remove this line together with "http: off" below.
   insecure_plaintext: true
 
 cluster:

@@ -161,7 +161,7 @@ groups:
           description: "The emitter has stopped delivering because it cannot write dead letters."
           runbook: docs/operate/alerts.md#penstockemitterheld
       - alert: PenstockEmitterStuck
-        expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome!~\"replay_.*\"}[10m])) > 0)"
+        expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome!~\"replay_.*\"}[10m])) > 0) unless on (channel, emitter) penstock_emit_queue_events"
         for: 10m
         labels:
           severity: critical
@@ -169,6 +169,24 @@ groups:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} has pending deliveries but makes no attempts"
           description: "It is paused, held, without an owner, or its owner cannot read the log."
           runbook: docs/operate/alerts.md#penstockemitterstuck
+      - alert: PenstockQueueWaiting
+        expr: "max by (channel, emitter) (penstock_emit_queue_wait_seconds) > 600"
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Events of {{ $labels.channel }}/{{ $labels.emitter }} have waited for a worker for ten minutes"
+          description: "The queue has no workers, too few, or is paused."
+          runbook: docs/operate/alerts.md#penstockqueuewaiting
+      - alert: PenstockQueueOftenReceived
+        expr: "max by (channel, emitter) (penstock_emit_queue_often_received) > 0"
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An event of {{ $labels.channel }}/{{ $labels.emitter }} was received 100 times"
+          description: "Its workers fail, or take longer than the lease."
+          runbook: docs/operate/alerts.md#penstockqueueoftenreceived
       - alert: PenstockKeyStuck
         expr: "max by (channel, emitter) (penstock_emit_parked > 0 or (penstock_emit_oldest_stuck_key_seconds > 1800 unless penstock_emit_breaker_open > 0))"
         for: 5m

@@ -519,6 +519,69 @@ tests:
         alertname: PenstockEmitterStuck
         exp_alerts: []
   - interval: 1m
+    name: PenstockQueueWaiting fires
+    input_series:
+      - series: 'penstock_emit_queue_wait_seconds{channel="c",emitter="e",instance="a"}'
+        values: '700x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockQueueWaiting
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              channel: c
+              emitter: e
+            exp_annotations:
+              summary: "Events of c/e have waited for a worker for ten minutes"
+              description: "The queue has no workers, too few, or is paused."
+              runbook: docs/operate/alerts.md#penstockqueuewaiting
+  - interval: 1m
+    name: PenstockQueueWaiting is quiet
+    input_series:
+      - series: 'penstock_emit_queue_wait_seconds{channel="c",emitter="e",instance="a"}'
+        values: '600x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockQueueWaiting
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockQueueOftenReceived fires
+    input_series:
+      - series: 'penstock_emit_queue_often_received{channel="c",emitter="e",instance="a"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockQueueOftenReceived
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              channel: c
+              emitter: e
+            exp_annotations:
+              summary: "An event of c/e was received 100 times"
+              description: "Its workers fail, or take longer than the lease."
+              runbook: docs/operate/alerts.md#penstockqueueoftenreceived
+  - interval: 1m
+    name: PenstockQueueOftenReceived is quiet
+    input_series:
+      - series: 'penstock_emit_queue_often_received{channel="c",emitter="e",instance="a"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockQueueOftenReceived
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockEmitterStuck is quiet for a queue that runs
+    input_series:
+      - series: 'penstock_fsm_pending_deliveries{channel="c",emitter="e",instance="a"}'
+        values: '5x30'
+      - series: 'penstock_emit_queue_events{channel="c",emitter="e",instance="a",state="leased"}'
+        values: '5x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockEmitterStuck
+        exp_alerts: []
+  - interval: 1m
     name: PenstockKeyStuck fires
     input_series:
       - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'

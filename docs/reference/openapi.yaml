@@ -2802,6 +2802,81 @@ paths:
       summary: Stop all attempts of an emitter
       tags:
         - emitters
+  /v1/emitters/{channel}/{emitter}/purge:
+    post:
+      description: Needs operator or admin.
+      operationId: purgeQueue
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: The name of an emitter.
+          example: billing
+          in: path
+          name: emitter
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Purged'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Discard the pending events of a queue
+      tags:
+        - emitters
   /v1/emitters/{channel}/{emitter}/resume:
     post:
       description: Needs operator.
@@ -5146,7 +5221,7 @@ components:
         channel:
           type: string
         destination:
-          description: Destination is a webhook's scheme and host, a directory, or the name of a plugin.
+          description: Destination is a webhook's scheme and host, a directory, or the name of a plugin or a queue.
           type: string
         detail:
           description: what it waits for, unless it is ok
@@ -5185,6 +5260,8 @@ components:
           format: int64
           minimum: 0
           type: integer
+        queue:
+          $ref: '#/components/schemas/Queue'
         recent:
           $ref: '#/components/schemas/Rates'
         retrying:
@@ -5226,7 +5303,7 @@ components:
         channel:
           type: string
         destination:
-          description: Destination is a webhook's scheme and host, a directory, or the name of a plugin.
+          description: Destination is a webhook's scheme and host, a directory, or the name of a plugin or a queue.
           type: string
         detail:
           description: what it waits for, unless it is ok
@@ -5269,6 +5346,8 @@ components:
           format: int64
           minimum: 0
           type: integer
+        queue:
+          $ref: '#/components/schemas/Queue'
         recent:
           $ref: '#/components/schemas/Rates'
         retrying:
@@ -5711,6 +5790,7 @@ components:
           enum:
             - producer
             - consumer
+            - worker
             - viewer
             - operator
             - admin
@@ -6071,6 +6151,11 @@ components:
           minimum: 0
           type: integer
         lost:
+          format: int64
+          minimum: 0
+          type: integer
+        moved:
+          description: 'Moved is the part of Delivered that no worker has acknowledged: a redrive has put it into another queue.'
           format: int64
           minimum: 0
           type: integer
@@ -6480,6 +6565,39 @@ components:
       required:
         - generation
         - through
+      type: object
+    Purged:
+      description: Purged is the answer to the purge of a queue.
+      properties:
+        discarded:
+          format: int64
+          minimum: 0
+          type: integer
+      required:
+        - discarded
+      type: object
+    Queue:
+      description: Queue is the owner's view of a queue. Waiting, Leased and Delayed add up to the ledger's pending events.
+      properties:
+        delayed:
+          format: int64
+          minimum: 0
+          type: integer
+        last_receive:
+          format: date-time
+          type: string
+        leased:
+          format: int64
+          minimum: 0
+          type: integer
+        waiting:
+          format: int64
+          minimum: 0
+          type: integer
+      required:
+        - waiting
+        - leased
+        - delayed
       type: object
     Rate:
       description: A number for each second, minute or hour.
@@ -6989,6 +7107,8 @@ components:
           type: string
         plugin:
           $ref: '#/components/schemas/SpecPlugin'
+        queue:
+          $ref: '#/components/schemas/SpecQueue'
         rate:
           description: A number for each second, minute or hour.
           example: 50/s
@@ -7102,6 +7222,45 @@ components:
           type: string
       required:
         - name
+      type: object
+    SpecQueue:
+      additionalProperties: false
+      properties:
+        body:
+          type: string
+        delay:
+          description: Numbers with units.
+          example: 1h30m
+          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          type: string
+        lease:
+          description: Numbers with units.
+          example: 1h30m
+          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          type: string
+        name:
+          type: string
+        redrive:
+          type: string
+        sqs:
+          $ref: '#/components/schemas/SpecQueueSQS'
+        wait:
+          description: Numbers with units.
+          example: 1h30m
+          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          type: string
+      type: object
+    SpecQueueSQS:
+      additionalProperties: false
+      properties:
+        attributes:
+          additionalProperties:
+            type: string
+          type: object
+        tags:
+          additionalProperties:
+            type: string
+          type: object
       type: object
     SpecRetention:
       additionalProperties: false

@@ -43,7 +43,9 @@ type Delivery struct {
 	OrderKey uint64
 	// Poison means that the event can never be delivered, so it gets no attempt.
 	Poison bool
-	// Reason says why it is poison. It is empty for an event that was accepted as poison.
+	// Foreign means that the event is addressed to another emitter. It counts as filtered.
+	Foreign bool
+	// Reason says why it is poison or foreign. It is empty for an event that was accepted as poison.
 	Reason string
 }
 

@@ -2,6 +2,7 @@ package command
 
 import (
 	"fmt"
+	"math"
 
 	"penstock/event"
 	"penstock/fsm/internal/wire"
@@ -32,6 +33,9 @@ type ChannelPut struct {
 	IfVersion uint64 // required current version; 0 skips the check
 	Discard   bool   // allow removing emitters with open deliveries, and discard those
 }
+
+// IfAbsent is the IfVersion of a ChannelPut that may only create its channel. It needs feature level 5.
+const IfAbsent = math.MaxUint64
 
 // ChannelDelete removes a channel.
 type ChannelDelete struct {

@@ -55,6 +55,7 @@ func samples() map[string]Command {
 		"removed-nodes": RemovedNodes{Names: []string{"n4", "prod-2"}},
 		"source-gap":    SourceGap{Source: 7, Epoch: 2, Revision: 3, Text: "offsets 5 to 9 are gone"},
 		"gap-decision":  GapDecision{Source: 7, Revision: 4, Skip: true},
+		"purge":         Purge{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Last: 300},
 		"dedup-bound":   DedupBound{Bytes: 1 << 30},
 		"yield":         Yield{Index: 1 << 40},
 		"audit-intent": AuditIntent{ID: id, Actor: "ops", Action: "dlq.replay", Reason: "fixed", RequestID: "r-1",

@@ -34,6 +34,7 @@ const (
 	KindRemovedNodes  Kind = 25
 	KindSourceGap     Kind = 26
 	KindGapDecision   Kind = 27
+	KindPurge         Kind = 28
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -70,6 +71,7 @@ var kinds = [LastKind + 1]struct {
 	KindRemovedNodes:  {"removed-nodes", decodeRemovedNodes},
 	KindSourceGap:     {"source-gap", decodeSourceGap},
 	KindGapDecision:   {"gap-decision", decodeGapDecision},
+	KindPurge:         {"purge", decodePurge},
 }
 
 // String returns the name used in docs/internals/format/command.md.

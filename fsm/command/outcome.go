@@ -31,7 +31,7 @@ type Outcome struct {
 
 // Wait describes how a batch waits after a failed attempt.
 type Wait struct {
-	RetryAfter int64 // nanoseconds requested by the destination, or 0
+	RetryAfter int64 // nanoseconds requested by the destination, or 0; with ClassLease, the length of the lease
 	// Head is the position of its first pending event. It is set only if the batch blocks an order key.
 	Head   event.Position
 	Parked bool // its retries are used up
@@ -98,12 +98,12 @@ func readOutcome(r *wire.Reader) Outcome {
 	}
 	kind := r.Byte()
 	o.Kind = delivery.Kind(kind &^ (hasWait | hasFingerprint))
-	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Filtered) {
+	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Moved) {
 		r.Fail("outcome kind %d", o.Kind)
 	}
 	o.Attempts = r.Uint32()
 	o.At = int64(r.Word())
-	if o.Class = delivery.Class(r.Byte()); o.Class > delivery.ClassPoison {
+	if o.Class = delivery.Class(r.Byte()); o.Class > delivery.ClassLease {
 		r.Fail("outcome class %d", o.Class)
 	}
 	status := r.Uint32()

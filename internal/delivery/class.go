@@ -18,9 +18,13 @@ const (
 	ClassAuth Class = 3
 	// ClassPoison: no attempt can ever succeed; the delivery becomes poison now.
 	ClassPoison Class = 4
+	// ClassLease: a worker of a queue has received the event. That counts as a failure until the worker acknowledges it.
+	ClassLease Class = 5
 )
 
-var classes = [...]string{ClassNone: "", ClassTransient: "transient", ClassPermanent: "permanent", ClassAuth: "auth", ClassPoison: "poison"}
+var classes = [...]string{
+	ClassNone: "", ClassTransient: "transient", ClassPermanent: "permanent", ClassAuth: "auth", ClassPoison: "poison", ClassLease: "lease",
+}
 
 // String returns the name used in specs, metrics and responses, or "" for ClassNone.
 func (c Class) String() string {
@@ -37,5 +41,5 @@ func ParseClass(s string) (Class, error) {
 			return Class(c), nil
 		}
 	}
-	return ClassNone, fmt.Errorf("class %q: want transient, permanent, auth or poison", s)
+	return ClassNone, fmt.Errorf("class %q: want transient, permanent, auth, poison or lease", s)
 }

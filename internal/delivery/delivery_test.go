@@ -8,13 +8,13 @@ import (
 
 // Every cluster stores these numbers in its logs, snapshots and checkpoints.
 func TestNumbersNeverChange(t *testing.T) {
-	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "filtered", "unknown"} {
+	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "filtered", "moved", "unknown"} {
 		require.Equal(t, name, Kind(i).String())
 	}
-	for i, name := range []string{"", "transient", "permanent", "auth", "poison", "unknown"} {
+	for i, name := range []string{"", "transient", "permanent", "auth", "poison", "lease", "unknown"} {
 		require.Equal(t, name, Class(i).String())
 		got, err := ParseClass(name)
-		require.Equal(t, i > 0 && i < 5, err == nil, name)
+		require.Equal(t, i > 0 && i < 6, err == nil, name)
 		if err == nil {
 			require.EqualValues(t, i, got)
 		}
@@ -22,7 +22,7 @@ func TestNumbersNeverChange(t *testing.T) {
 }
 
 func TestOnlyAnAttemptThatLeavesItsDeliveriesOpenIsNotFinal(t *testing.T) {
-	for _, k := range []Kind{Delivered, Dead, Poison, Lost, Replayed, Discarded, Filtered} {
+	for _, k := range []Kind{Delivered, Dead, Poison, Lost, Replayed, Discarded, Filtered, Moved} {
 		require.True(t, k.Final(), k)
 	}
 	for _, k := range []Kind{Failed, Attempted, ReplayFailed} {

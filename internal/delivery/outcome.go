@@ -23,13 +23,16 @@ const (
 	ReplayFailed Kind = 8
 	// Discarded: an operator gave up dead letters or poison. Final.
 	Discarded Kind = 9
-	// Filtered: a replay found that the emitter does not select its poison. Final.
+	// Filtered: a replay found that the emitter does not select its poison, or the event is addressed to another
+	// emitter. Final.
 	Filtered Kind = 10
+	// Moved: a queue's attempts were used up, and its redrive has put a copy into another queue. Final.
+	Moved Kind = 11
 )
 
 var kinds = [...]string{
 	Delivered: "delivered", Failed: "failed", Dead: "dead", Poison: "poison", Lost: "lost", Attempted: "attempted",
-	Replayed: "replayed", ReplayFailed: "replay-failed", Discarded: "discarded", Filtered: "filtered",
+	Replayed: "replayed", ReplayFailed: "replay-failed", Discarded: "discarded", Filtered: "filtered", Moved: "moved",
 }
 
 // String returns the name used in metrics, logs and responses.

@@ -20,6 +20,8 @@ const (
 	VoteNotPersisted     Name = "vote-not-persisted"      // cluster: term and vote are kept in memory only (DESIGN 4.1)
 	CommitBeforeOwnFsync Name = "commit-before-own-fsync" // cluster: entries are applied before the leader's own fsync (I1)
 	WallClockLeads       Name = "wall-clock-leads"        // cluster: a new leader takes the time from its own wall clock (DESIGN 4.15)
+	AckBeforeCommit      Name = "ack-before-commit"       // emit: a queue confirms an acknowledgement that is not committed yet (P10)
+	LeasesForgotten      Name = "leases-forgotten"        // emit: the next owner of a queue offers leased events (P11)
 )
 
 // All lists every planted bug.
@@ -27,6 +29,6 @@ func All() []Name {
 	return []Name{
 		AckBeforeFsync, SkipDirFsync, TruncateAtBadCRC, DedupNotInSnapshot, OutcomeBeforeDLQSync,
 		EmitOldEpoch, LabelAtFloor, NoBaseRecord, WipedNodeKeepsID, VoteNotPersisted,
-		CommitBeforeOwnFsync, WallClockLeads,
+		CommitBeforeOwnFsync, WallClockLeads, AckBeforeCommit, LeasesForgotten,
 	}
 }

@@ -96,6 +96,9 @@ func presetEmitter(kind string) Emitter {
 		Retry:      Retry{TTL: cmp.Or(k.ttl, defaultTTL), Backoff: defaultBackoff()},
 		DeadLetter: DeadLetter{MaxRetries: defaultMaxRetries}, complete: true,
 	}
+	if k.attempts > 0 {
+		e.Retry.TTL, e.Retry.MaxAttempts, e.DeadLetter = 0, k.attempts, DeadLetter{}
+	}
 	e.presetKind(kind)
 	return e
 }
@@ -146,6 +149,10 @@ func (c *Channel) normalize() {
 		if e.Plugin != nil {
 			e.Plugin.normalize()
 		}
+		if e.Queue != nil {
+			orElse(&e.Queue.Name, e.Name)
+			orElse(&e.Queue.Body, BodyEvent)
+		}
 		if len(e.Classes) == 0 {
 			e.Classes = nil
 		}
@@ -173,7 +180,7 @@ func (e *Emitter) fill() {
 	orElse(&e.Batch, d.Batch)
 	orElse(&e.Batch.Events, d.Batch.Events)
 	if e.Retry.TTL == 0 && e.Retry.MaxAttempts == 0 {
-		e.Retry.TTL = d.Retry.TTL
+		e.Retry.TTL, e.Retry.MaxAttempts = d.Retry.TTL, d.Retry.MaxAttempts
 	}
 	orElse(&e.Retry.Backoff, d.Retry.Backoff)
 	orElse(&e.Retry.Backoff.Min, d.Retry.Backoff.Min)
@@ -211,6 +218,9 @@ func (c *Channel) clone() Channel {
 		e.Classes = maps.Clone(e.Classes)
 		if e.Plugin != nil {
 			e.Plugin = new(*e.Plugin)
+		}
+		if e.Queue != nil {
+			e.Queue = new(*e.Queue)
 		}
 		if e.Webhook != nil {
 			w := *e.Webhook

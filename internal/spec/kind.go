@@ -8,6 +8,7 @@ const (
 	KindFile    = "file"
 	KindStdout  = "stdout"
 	KindPlugin  = "plugin"
+	KindQueue   = "queue"
 )
 
 // emitterKind has the defaults and rules of one kind. Its section in an emitter has the kind's name.
@@ -17,6 +18,8 @@ type emitterKind struct {
 	idempotentBy string
 	batch        Batch
 	ttl          Duration
+	// attempts, if set, is the whole budget: the kind then has no TTL and no scheduled replays.
+	attempts int
 
 	hasSection func(*Emitter) bool
 	// preset, if set, creates the section with its defaults.
@@ -50,6 +53,12 @@ var emitterKinds = []emitterKind{
 		name: KindPlugin, batch: Batch{Events: 1000, Bytes: defaultBatchBytes, Linger: Duration(100 * time.Millisecond)}, needs: "name",
 		hasSection: func(e *Emitter) bool { return e.Plugin != nil },
 		validate:   func(e *Emitter, p *problems, path string) { e.Plugin.validate(p, path+".plugin") },
+	},
+	{
+		name: KindQueue, attempts: defaultReceives,
+		hasSection: func(e *Emitter) bool { return e.Queue != nil },
+		preset:     func(e *Emitter) { e.Queue = &Queue{Lease: defaultLease} },
+		validate:   (*Emitter).validateQueue,
 	},
 }
 

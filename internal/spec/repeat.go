@@ -18,6 +18,9 @@ func (e *Emitter) RepeatWindow(scan time.Duration) Duration {
 	if e.Webhook != nil {
 		round += e.Webhook.Timeout.Duration().Seconds()
 	}
+	if e.Queue != nil {
+		round = e.Queue.Lease.Duration().Seconds()
+	}
 	retries := maxKeep.Duration().Seconds()
 	if e.Retry.TTL > 0 {
 		retries = e.Retry.TTL.Duration().Seconds() + round // Retry-After can delay the last attempt

@@ -76,10 +76,10 @@ type Retention struct {
 	OnUnresolved  string   `json:"on_unresolved,omitempty" yaml:"on_unresolved"` // refuse | dead_letter
 }
 
-// Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout and Plugin is set.
+// Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout, Plugin and Queue is set.
 type Emitter struct {
 	Name         string            `json:"name" yaml:"name"`
-	Kind         string            `json:"kind" yaml:"kind"`                   // webhook | file | stdout | plugin
+	Kind         string            `json:"kind" yaml:"kind"`                   // webhook | file | stdout | plugin | queue
 	Start        string            `json:"start" yaml:"start"`                 // latest | earliest | an index
 	Types        []string          `json:"types,omitempty" yaml:"types"`       // exact, or a prefix such as order.*
 	Filter       string            `json:"filter,omitempty" yaml:"filter"`     // a CEL expression
@@ -95,6 +95,7 @@ type Emitter struct {
 	File         *File             `json:"file,omitempty" yaml:"file"`
 	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`
 	Plugin       *Plugin           `json:"plugin,omitempty" yaml:"plugin"`
+	Queue        *Queue            `json:"queue,omitempty" yaml:"queue"`
 
 	complete bool // as in Channel
 }

@@ -30,6 +30,7 @@ type storedEmitter struct {
 	File         *File             `json:"file,omitempty" yaml:"file"`
 	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`
 	Plugin       *Plugin           `json:"plugin,omitempty" yaml:"plugin"`
+	Queue        *Queue            `json:"queue,omitempty" yaml:"queue"`
 
 	complete bool
 }

@@ -140,6 +140,7 @@ func (c *Channel) validate(p *problems) error {
 	c.validateOnUnresolved(p)
 	c.validateSources(p)
 	c.validateEmitters(p)
+	c.validateQueues(p)
 	c.validateExactlyOnce(p)
 	return errors.Join(p.list...)
 }

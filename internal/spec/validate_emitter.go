@@ -29,6 +29,9 @@ func (e *Emitter) validate(p *problems, path string) {
 	inRange(p, path+".batch.linger", e.Batch.Linger, 0, maxLinger)
 	inRange(p, path+".concurrency", e.Concurrency, 1, MaxConcurrency)
 	inRange(p, path+".dead_letter.max_retries", e.DeadLetter.MaxRetries, 0, maxRetries)
+	if likeSQS := e.Queue != nil && e.Queue.SQS != nil; e.Retry.TTL == 0 && e.Retry.MaxAttempts == 0 && !likeSQS {
+		p.add(path+".retry", "ttl and max_attempts are both 0, which would retry forever; limit one of them")
+	}
 	e.Retry.validate(p, path+".retry")
 	for _, status := range sortedKeys(e.Classes) {
 		if !classKey.MatchString(status) {
@@ -87,9 +90,6 @@ func (e *Emitter) validateStdout(p *problems, path string) {
 func (r *Retry) validate(p *problems, path string) {
 	inRange(p, path+".ttl", r.TTL, 0, maxRetryTime)
 	inRange(p, path+".max_attempts", r.MaxAttempts, 0, maxAttempts)
-	if r.TTL == 0 && r.MaxAttempts == 0 {
-		p.add(path, "ttl and max_attempts are both 0, which would retry forever; limit one of them")
-	}
 	if r.Backoff.Min == 0 {
 		p.add(path+".backoff.min", "0s would retry without a pause; use at least 1ms")
 	} else {

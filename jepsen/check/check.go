@@ -191,7 +191,7 @@ func Judge(in Input) Verdict {
 		checkEvidence, checkSet, checkPositions, checkDivergence, checkWriterOrder, checkOffsets, checkLinearizable,
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
-		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds,
+		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

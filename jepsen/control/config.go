@@ -1,6 +1,8 @@
 package control
 
 import (
+	"penstock/jepsen/client"
+
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
@@ -40,6 +42,7 @@ func (c NodeConfig) YAML() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "node:\n  id: %s\n  data_dir: %s\n", c.ID, c.DataDir)
 	fmt.Fprintf(&b, "  http: 0.0.0.0:%d\n  raft: %s:%d\n  gossip: %s:%d\n", PortHTTP, c.Addr, PortRaft, c.Addr, PortGossip)
+	fmt.Fprintf(&b, "  sqs: 0.0.0.0:%s\n", client.PortSQS)
 	fmt.Fprintf(&b, "  advertise: %s:%d\n  debug: 127.0.0.1:%d\n", c.Addr, PortRaft, PortDebug)
 	b.WriteString("  insecure_plaintext: true\n")
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n  seeds: [%s]\n  snapshot_bytes: %s\n  trailing_entries: %d\n", c.Cluster, strings.Join(seeds, ", "), c.SnapshotBytes, c.Trailing)

@@ -41,6 +41,11 @@ const (
 	FinalTail   = "final-tail"   // the same, after the heal
 	Repeat      = "repeat"       // ingest of one event of the timed channel: the first, and each time that its id is sent again
 	DeadLetters = "dead-letters" // the dead letters of the timed channel that were not listed before
+
+	Enqueue     = "enqueue"      // SendMessage; a Seen has the body as ID, and the MessageId as Position
+	Receive     = "receive"      // ReceiveMessage
+	Acknowledge = "acknowledge"  // DeleteMessage
+	ChangeLease = "change-lease" // ChangeMessageVisibility
 )
 
 // Seen is one event as tail shows it.
@@ -49,7 +54,8 @@ type Seen struct {
 	ID       string `json:"id"`
 	Position string `json:"pos"`
 	Key      string `json:"key,omitempty"`
-	Sum      string `json:"sum,omitempty"` // short hash of the data
+	Sum      string `json:"sum,omitempty"`      // short hash of the data
+	Receives int    `json:"receives,omitempty"` // of a queue's message
 }
 
 // Ack is the ingest response for one event.
@@ -78,13 +84,14 @@ type Op struct {
 	Node    string `json:"node,omitempty"`
 	Channel string `json:"channel,omitempty"`
 
-	Source    string   `json:"source,omitempty"`
-	Partition string   `json:"partition,omitempty"`
-	IDs       []string `json:"ids,omitempty"`
-	Sums      []string `json:"sums,omitempty"`
-	Traits    []Trait  `json:"traits,omitempty"`
-	Offset    *Offset  `json:"offset,omitempty"`
-	From      string   `json:"from,omitempty"`
+	Source    string        `json:"source,omitempty"`
+	Partition string        `json:"partition,omitempty"`
+	IDs       []string      `json:"ids,omitempty"`
+	Sums      []string      `json:"sums,omitempty"`
+	Traits    []Trait       `json:"traits,omitempty"`
+	Offset    *Offset       `json:"offset,omitempty"`
+	From      string        `json:"from,omitempty"`
+	Lease     time.Duration `json:"lease,omitempty"`
 
 	Status  int    `json:"status,omitempty"`
 	Problem string `json:"problem,omitempty"`

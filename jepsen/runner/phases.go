@@ -115,7 +115,7 @@ func (r *run) channels() []string {
 		return []string{workload.Orders, workload.Letters, workload.Offsets}
 	case "events":
 		return []string{workload.Orders, workload.Letters}
-	case "orders":
+	case "orders", "queues":
 		return []string{workload.Orders}
 	case "letters":
 		return []string{workload.Letters}
@@ -173,6 +173,12 @@ func (r *run) startClients(clients *crew, stop, last context.Context) error {
 			rd, err := workload.NewReader(r.env, "tail-"+channel+"-"+c.Node, c, channel)
 			launch(func() error { return rd.Follow(stop) }, err)
 		}
+	}
+	if r.o.Workload == "queues" {
+		forming, cancel := context.WithTimeout(stop, boundForm)
+		defer cancel()
+		run := func() error { return workload.RunQueues(stop, last, r.env, 50*time.Millisecond) }
+		launch(run, workload.Apply(forming, r.admin, workload.QueueSpecs(r.o.Keep)))
 	}
 	if r.o.Window > 0 {
 		repeats, err := workload.NewRepeats(r.env, r.o.Window)

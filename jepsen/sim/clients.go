@@ -36,6 +36,9 @@ func (p plan) specs() map[string]string {
 	if p.Timed {
 		maps.Copy(specs, workload.TimedSpec(base, timedWindow, timedWindow/2))
 	}
+	if p.Queues {
+		maps.Copy(specs, workload.QueueSpecs(p.keep().String()))
+	}
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}
 		for i := range 8 {
@@ -66,6 +69,9 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 		repeats, watch := made(workload.NewRepeats(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
 		running.Go(func() { must(repeats.Run(stop)) })
 		running.Go(func() { must(watch.Run(stop)) })
+	}
+	if r.plan.Queues {
+		running.Go(func() { must(workload.RunQueues(stop, last, r.env, r.plan.stretched(600*time.Millisecond))) })
 	}
 	if r.plan.Flood {
 		running.Go(func() { r.flood(stop) })

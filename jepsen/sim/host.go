@@ -14,6 +14,7 @@ import (
 	"penstock/internal/testkit/simnet"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
+	"penstock/jepsen/client"
 	"penstock/jepsen/history"
 	"penstock/node"
 	"penstock/node/config"
@@ -74,6 +75,7 @@ func (h *host) config() config.Config {
 	p, c := h.run.plan, config.Default()
 	c.Node.ID, c.Node.DataDir = h.id, dataDir
 	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = h.ip.String()+":7070", h.ip.String()+":7071", h.ip.String()+":7072"
+	c.Node.SQS = h.ip.String() + ":" + client.PortSQS
 	c.WAL.SegmentBytes, c.WAL.MaxBytes, c.WAL.Scrub, c.Cluster.SnapshotBytes = 1<<20, 512<<20, spec.Duration(p.stretched(20*time.Second)), 2<<20
 	c.DeadLetter.Directory, c.DeadLetter.MaxBytes, c.DeadLetter.Scan = deadDir+"/"+h.id, 256<<20, spec.Duration(p.Scan)
 	if p.Flood {

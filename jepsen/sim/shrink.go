@@ -52,7 +52,7 @@ func removeUnless(dir, kept string) {
 func simpler(p plan) (all []plan) {
 	for _, flag := range []func(*plan) *bool{
 		func(p *plan) *bool { return &p.Offsets }, func(p *plan) *bool { return &p.Timed },
-		func(p *plan) *bool { return &p.Flood }, func(p *plan) *bool { return &p.Tight },
+		func(p *plan) *bool { return &p.Flood }, func(p *plan) *bool { return &p.Tight }, func(p *plan) *bool { return &p.Queues },
 	} {
 		if q := p; *flag(&q) {
 			*flag(&q) = false

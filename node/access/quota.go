@@ -69,9 +69,24 @@ func (g *Authorizer) Charge(a Actor, events, bytes int64) *OverQuota {
 	case u.events.After(now):
 		return overQuota(a, fmt.Sprintf("%d events", quota.Events), u.events.Sub(now))
 	}
+	u.add(now, quota, events, bytes)
+	return nil
+}
+
+// Owe counts traffic that cannot be refused any more.
+func (g *Authorizer) Owe(a Actor, events, bytes int64) {
+	if a.rights == nil || a.rights.quota == (Quota{}) {
+		return
+	}
+	u := g.usageOf(a)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.add(time.Now(), a.rights.quota, events, bytes)
+}
+
+func (u *usage) add(now time.Time, quota Quota, events, bytes int64) {
 	u.events = paidOff(u.events, now, events, quota.Events)
 	u.bytes = paidOff(u.bytes, now, bytes, int64(quota.Bytes))
-	return nil
 }
 
 func (g *Authorizer) usageOf(a Actor) *usage {

@@ -83,28 +83,33 @@ func (g *Authorizer) read(source string) (*Table, error) {
 	if source == "" {
 		return &Table{}, nil
 	}
-	m := reference.FindStringSubmatch(source)
-	if m == nil {
-		return nil, CheckSource(source)
+	if err := CheckSource(source); err != nil {
+		return nil, err
 	}
-	var text []byte
-	var err error
-	if m[1] == "env" {
-		text = []byte(g.cfg.Getenv(m[2]))
-		if len(text) == 0 {
-			err = errors.New("the variable is not set")
-		}
-	} else {
-		text, err = os.ReadFile(m[2])
+	var t *Table
+	text, err := g.readReference(source)
+	if err == nil {
+		t, err = ParseTable(text)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+	if err == nil {
+		err = g.readSecrets(t)
 	}
-	t, err := ParseTable(text)
 	if err != nil {
 		return nil, fmt.Errorf("tokens from %s: %w", source, err)
 	}
 	return t, nil
+}
+
+// readReference needs a valid reference.
+func (g *Authorizer) readReference(source string) ([]byte, error) {
+	m := reference.FindStringSubmatch(source)
+	if m[1] == "file" {
+		return os.ReadFile(m[2])
+	}
+	if text := g.cfg.Getenv(m[2]); text != "" {
+		return []byte(text), nil
+	}
+	return nil, errors.New("the variable is not set")
 }
 
 // difference names the entries that were removed (-), added (+) and changed (~).

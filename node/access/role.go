@@ -6,21 +6,23 @@ import (
 	"strings"
 )
 
-// Role is a set of permissions. Producer and Consumer apply per channel.
+// Role is a set of permissions. Producer and Consumer apply per channel. Worker applies per queue, whose
+// name then takes the place of a channel's in this package.
 type Role string
 
 const (
 	Producer Role = "producer" // sends events to a channel, and reads its source offsets
 	Consumer Role = "consumer" // reads the events of a channel, payloads included
+	Worker   Role = "worker"   // receives, extends, gives back and acknowledges the events of a queue
 	Viewer   Role = "viewer"   // sees everything but payloads and the audit trail
 	Operator Role = "operator" // replays and discards dead letters, pauses emitters; is a viewer and reads the audit trail
 	Admin    Role = "admin"    // changes channels and members; is a viewer and reads the audit trail
 )
 
 // Roles lists all roles in the order of the documentation.
-var Roles = []Role{Producer, Consumer, Viewer, Operator, Admin}
+var Roles = []Role{Producer, Consumer, Worker, Viewer, Operator, Admin}
 
-func (r Role) perChannel() bool { return r == Producer || r == Consumer }
+func (r Role) perChannel() bool { return r == Producer || r == Consumer || r == Worker }
 
 // rule is one item of an allow or deny list.
 type rule struct {
@@ -38,6 +40,8 @@ func parseRule(s string) (rule, error) {
 	switch {
 	case !slices.Contains(Roles, r.role):
 		return r, fmt.Errorf("%.64q: no such role, want one of %s", name, join(Roles))
+	case r.role == Worker && channel == "":
+		return r, fmt.Errorf("%.64q: want worker:QUEUE; worker:* is every queue", s)
 	case r.role.perChannel() && channel == "":
 		return r, fmt.Errorf("%.64q: want %s:CHANNEL; %s:* is every channel", s, name, name)
 	case !r.role.perChannel() && scoped:
@@ -116,6 +120,9 @@ func (n Need) on(channel string) string {
 	}
 	if channel == "" {
 		return n.String() + " for all channels (*)"
+	}
+	if slices.Contains(n.Any, Worker) {
+		return fmt.Sprintf("%s for queue %.128q", n, channel)
 	}
 	return fmt.Sprintf("%s for channel %.128q", n, channel)
 }

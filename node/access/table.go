@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
@@ -23,9 +24,11 @@ type Table struct {
 
 type token struct {
 	name   string
-	id     string // the first half of the hash in hex; identifies the token between nodes
+	id     string // the first half of the hash in hex, or the access key's id; identifies the token between nodes
 	hash   [sha256.Size]byte
 	rights rights
+	key    AccessKey // instead of hash
+	secret string    // of key
 }
 
 // rights are the permissions of one caller.
@@ -37,11 +40,12 @@ type rights struct {
 
 // Entry is a static token as the token file holds it.
 type Entry struct {
-	Name  string   `yaml:"name"`
-	Hash  string   `yaml:"hash"`
-	Allow []string `yaml:"allow"`
-	Deny  []string `yaml:"deny,omitempty"`
-	Quota Quota    `yaml:"quota,omitempty"`
+	Name      string    `yaml:"name"`
+	Hash      string    `yaml:"hash,omitempty"`
+	AccessKey AccessKey `yaml:"access_key,omitempty"` // instead of Hash
+	Allow     []string  `yaml:"allow"`
+	Deny      []string  `yaml:"deny,omitempty"`
+	Quota     Quota     `yaml:"quota,omitempty"`
 }
 
 type tokenFile struct {
@@ -87,6 +91,8 @@ func (t *Table) addTokens(entries []Entry) error {
 		case err != nil:
 		case names[e.Name]:
 			err = errors.New("name: another token has it")
+		case ids[token.id] && token.key.ID != "":
+			err = errors.New("access_key.id: another entry has it")
 		case ids[token.id]:
 			err = errors.New("hash: another token has it")
 		}
@@ -104,13 +110,18 @@ func parseToken(e Entry) (t token, err error) {
 	if !namePattern.MatchString(e.Name) {
 		return t, errors.New("name: want 1 to 63 of A-Z a-z 0-9 . _ @ - that start with a letter or digit")
 	}
-	if t.hash, err = parseHash(e.Hash); err != nil {
-		return t, fmt.Errorf("hash: %w", err)
+	if t.key = e.AccessKey; t.key != (AccessKey{}) {
+		t.id, err = keyPrefix+t.key.ID, t.key.check(e.Hash)
+	} else if t.hash, err = parseHash(e.Hash); err != nil {
+		err = fmt.Errorf("hash: %w", err)
+	}
+	if err != nil {
+		return t, err
 	}
 	if len(e.Allow) == 0 {
 		return t, errors.New("allow: want at least one role")
 	}
-	t.name, t.id = e.Name, hex.EncodeToString(t.hash[:sha256.Size/2])
+	t.name, t.id = e.Name, cmp.Or(t.id, hex.EncodeToString(t.hash[:sha256.Size/2]))
 	t.rights, err = parseRights(e.Allow, e.Deny, e.Quota)
 	return t, err
 }

@@ -116,6 +116,7 @@ var mayDo = map[string]string{
 	"GET /v1/emitters":                                        "viewer operator admin",
 	"GET /v1/emitters/{channel}/{emitter}":                    "viewer operator admin",
 	"POST /v1/emitters/{channel}/{emitter}/retry":             "operator",
+	"POST /v1/emitters/{channel}/{emitter}/purge":             "operator admin",
 	"POST /v1/emitters/{channel}/{emitter}/test":              "operator",
 	"POST /v1/dlq/discard/selected":                           "operator",
 	"POST /v1/dlq/replay":                                     "operator",

@@ -21,6 +21,8 @@ import (
 
 	"penstock/cluster"
 	"penstock/dlq"
+	"penstock/emit"
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/pluginhost"
@@ -31,6 +33,7 @@ import (
 	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/dispatch/queue"
 	"penstock/node/explain"
 	"penstock/node/ingest"
 	"penstock/node/search"
@@ -98,6 +101,11 @@ type Deps struct {
 	Sources Sources
 	Offsets OffsetsPublisher
 	Secrets *secret.Store
+
+	Queues    *queue.Service
+	ServesSQS bool
+	// TraceReceive records a span, and returns the context that the worker continues.
+	TraceReceive func(channel, emitter string, r emit.Received) event.Trace
 
 	Diagnosis   *diagnose.Service
 	DeadLetters *deadletter.Service

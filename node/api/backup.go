@@ -64,7 +64,7 @@ func (a *backend) untilDrain(parent context.Context) (context.Context, context.C
 	ctx, cancel := context.WithCancelCause(parent)
 	go func() {
 		select {
-		case <-a.drain.begun:
+		case <-a.drain.begun.Done():
 			cancel(errStopping)
 		case <-ctx.Done():
 		}

@@ -127,7 +127,10 @@ func (a ingestAPI) admitEvents(ctx context.Context, offset *event.Offset, events
 
 // charge counts against the caller's quota, or returns 429 if it is used up.
 func (a ingestAPI) charge(ctx context.Context, events, bytes int64) *problem {
-	over := a.deps.Access.Charge(callerOf(ctx).Actor, events, bytes)
+	return quotaProblem(a.deps.Access.Charge(callerOf(ctx).Actor, events, bytes))
+}
+
+func quotaProblem(over *access.OverQuota) *problem {
 	if over == nil {
 		return nil
 	}

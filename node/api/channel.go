@@ -110,6 +110,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 	if err != nil {
 		return none, a.refuseSpec(ctx, r, act, badSpec(err.Error()))
 	}
+	if conflict := a.deps.Machine.QueueConflict(want); conflict != "" {
+		return none, a.refuseSpec(ctx, r, act, badSpec(conflict))
+	}
 	if edit.KeepsValues() {
 		version = have.Version // or the commit could bring back a value that somebody has just replaced
 	}

@@ -82,6 +82,7 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []str
 			"set on_missing_key to reject or unordered (needs feature level 4)")
 	}
 	out = append(out, want.InboundWarnings()...)
+	out = append(out, a.queueWarnings(want)...)
 	for _, name := range a.filesInDataDir(want) {
 		out = append(out, fmt.Sprintf("emitter %s writes the only copy of its files into one node's data directory, so they are lost "+
 			"with that node; copy them elsewhere, or set file.directory to shared storage", name))
@@ -96,6 +97,21 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []str
 		}
 		if ctx.Err() != nil {
 			break
+		}
+	}
+	return out
+}
+
+func (a channelAPI) queueWarnings(want *spec.Channel) (out []string) {
+	if want.HasQueue() && !a.deps.ServesSQS {
+		out = append(out, "node "+a.deps.NodeID+" has no node.sqs, so workers cannot reach a queue through it")
+	}
+	for _, e := range want.Emitters {
+		if e.Queue == nil || e.Queue.Redrive == "" {
+			continue
+		}
+		if _, exists := a.deps.Machine.Queue(e.Queue.Redrive); !exists {
+			out = append(out, fmt.Sprintf("emitter %s has no redrive until the queue %s exists", e.Name, e.Queue.Redrive))
 		}
 	}
 	return out

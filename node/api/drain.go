@@ -14,9 +14,11 @@ import (
 // drainState lets a shutdown answer every accepted request. New writes are refused, and running ones finish.
 // Unfinished uploads are interrupted and reported as not committed.
 type drainState struct {
-	// begun is closed when the drain starts. idle is closed when the last accepted request has ended after that.
-	begun, idle chan struct{}
-	announced   atomic.Bool // the drain is about to start
+	// begun ends when the drain starts. idle is closed when the last accepted request has ended after that.
+	begun     context.Context
+	start     context.CancelFunc
+	idle      chan struct{}
+	announced atomic.Bool // the drain is about to start
 
 	mu struct {
 		sync.Mutex
@@ -30,7 +32,8 @@ type drainState struct {
 }
 
 func (d *drainState) init() {
-	d.begun, d.idle = make(chan struct{}), make(chan struct{})
+	d.begun, d.start = context.WithCancel(context.Background())
+	d.idle = make(chan struct{})
 	d.mu.bodies = make(map[*http.ResponseController]struct{})
 }
 
@@ -95,7 +98,7 @@ func (d *drainState) begin() {
 		return
 	}
 	d.mu.closing = true
-	close(d.begun)
+	d.start()
 	if d.mu.active == 0 {
 		close(d.idle)
 	}

@@ -122,6 +122,8 @@ func (a *API) table() []route {
 			body: maxSmallBody, change: true, action: "emitter.retry", handle: typedBody(status.retry)},
 		{pattern: "POST /v1/emitters/{channel}/{emitter}/test", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "emitter.test", handle: typedBody(status.test)},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/purge", need: needOperatorOrAdmin, query: q("timeout"),
+			body: maxSmallBody, change: true, action: actionPurge, handle: typedBody(status.purgeQueue)},
 
 		{pattern: "GET /v1/cluster", need: needViewer, query: q(), handle: typed(nodes.clusterStatus)},
 		{pattern: "POST /v1/cluster/members", need: needAdmin, query: q("timeout"),

@@ -218,11 +218,12 @@ func WithInputEnd(ctx, input context.Context) context.Context {
 	return context.WithValue(ctx, inputEndKey{}, input)
 }
 
-func inputEnd(ctx context.Context) <-chan struct{} {
+// inputOf returns a context that ends with the client's input.
+func inputOf(ctx context.Context) context.Context {
 	if input, ok := ctx.Value(inputEndKey{}).(context.Context); ok {
-		return input.Done()
+		return input
 	}
-	return nil
+	return context.Background()
 }
 
 // waitMore waits for the next applied entry. If it returns false, the client gets an empty page.
@@ -234,9 +235,9 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 	case <-changed:
 	case <-deadline:
 		return false
-	case <-a.drain.begun:
+	case <-a.drain.begun.Done():
 		return false
-	case <-inputEnd(ctx):
+	case <-inputOf(ctx).Done():
 		return false
 	case <-ctx.Done():
 		return false

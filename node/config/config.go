@@ -48,6 +48,8 @@ type Node struct {
 	Raft    string `yaml:"raft" doc:"the log between the nodes"`
 	Gossip  string `yaml:"gossip" doc:"how nodes find one another"`
 	Debug   string `yaml:"debug" doc:"profiles for admins, loopback only; \"\" is off"`
+	SQS     string `yaml:"sqs" sample:"# 127.0.0.1:7075" doc:"queues for workers, in the protocol of SQS; off unless set; tls.http and limits apply to it too"`
+	SQSURL  string `yaml:"sqs_url" sample:"# https://queues.example" doc:"begins the URLs of queues; default: the scheme and host of each request"`
 	// Advertise is the Raft address as the other nodes dial it; default: Raft, when that names one host. AdvertiseGossip
 	// and AdvertiseHTTP default to the host of it with the port of Gossip and HTTP.
 	Advertise       string `yaml:"advertise" sample:"# n1.example:7071" doc:"Raft address that other nodes dial; required if raft listens on all interfaces"`

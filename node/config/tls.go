@@ -84,10 +84,17 @@ func (k *checker) tlsModes() {
 			k.bad("tls."+p.name, string(p.mode), "want off, accept or require")
 		case p.mode != certs.Off && k.TLS.Cert == "":
 			k.bad("tls."+p.name, string(p.mode), "needs tls.cert and tls.key; `penstock tls init` creates them")
-		case p.mode != certs.Require && beyondLoopback(p.addr) && !k.Node.InsecurePlaintext:
-			k.bad("node."+p.name, p.addr, fmt.Sprintf("is not loopback, and tls.%s is %s: require TLS (docs/operate/tls.md), or set "+
-				"node.insecure_plaintext: true to allow traffic that anyone on the network can read and change", p.name, p.mode))
+		default:
+			k.plaintext("node."+p.name, p)
 		}
+	}
+	k.plaintext("node.sqs", port{"http", k.Node.SQS, k.TLS.Mode(k.TLS.HTTP)})
+}
+
+func (k *checker) plaintext(key string, p port) {
+	if p.mode != certs.Require && beyondLoopback(p.addr) && !k.Node.InsecurePlaintext {
+		k.bad(key, p.addr, fmt.Sprintf("is not loopback, and tls.%s is %s: require TLS (docs/operate/tls.md), or set "+
+			"node.insecure_plaintext: true to allow traffic that anyone on the network can read and change", p.name, p.mode))
 	}
 }
 
@@ -102,6 +109,9 @@ func (c *Config) tlsWarnings() (out []string) {
 	}
 	if beyondLoopback(c.Node.HTTP) && !c.Auth.Required() {
 		out = append(out, "auth: not set, so anyone who reaches node.http can read and write events (docs/operate/access.md)")
+	}
+	if beyondLoopback(c.Node.SQS) && !c.Auth.Required() {
+		out = append(out, "auth: not set, so anyone who reaches node.sqs can send, receive and acknowledge (docs/operate/access.md)")
 	}
 	return out
 }

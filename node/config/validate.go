@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"penstock/internal/spec"
@@ -38,6 +40,7 @@ func (c *Config) Validate() error {
 	k.addresses()
 	k.tlsFiles()
 	k.tlsModes()
+	k.sqsURL()
 	k.membership()
 	k.timers()
 	k.storage()
@@ -117,10 +120,21 @@ func (k *checker) advertised() {
 	}
 }
 
+func (k *checker) sqsURL() {
+	u, err := url.Parse(k.Node.SQSURL)
+	if k.Node.SQSURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
+		u.Scheme+"://"+u.Host != strings.TrimSuffix(k.Node.SQSURL, "/")) {
+		k.bad("node.sqs_url", k.Node.SQSURL, "want http://HOST or https://HOST, perhaps with a port")
+	}
+}
+
 type listener struct{ key, value string }
 
 func (k *checker) listeners() []listener {
 	l := []listener{{"node.http", k.Node.HTTP}, {"node.raft", k.Node.Raft}, {"node.gossip", k.Node.Gossip}}
+	if k.Node.SQS != "" {
+		l = append(l, listener{"node.sqs", k.Node.SQS})
+	}
 	if k.Node.Debug != "" {
 		l = append(l, listener{"node.debug", k.Node.Debug})
 	}

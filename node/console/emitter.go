@@ -10,6 +10,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/spec"
 	"penstock/internal/words"
 )
 
@@ -82,6 +83,9 @@ func (v *visit) emitter() error {
 		},
 	}
 	verbs := []string{"test", "retry", pauseVerb(e.Ledger.Paused)}
+	if e.Kind == spec.KindQueue {
+		verbs = append(verbs[1:], "purge")
+	}
 	if !e.Ledger.Draining {
 		verbs = append(verbs, "drain")
 	}
@@ -110,6 +114,10 @@ var emitterActions = map[string]action{
 	"retry":  {Label: "Try now", Help: "Probes the destination and tries all parked keys, without waiting for their time."},
 	"pause":  {Label: "Pause", Help: "Stops all attempts. Events stay pending."},
 	"resume": {Label: "Resume", Help: "Goes on with the pending events.", Class: "primary"},
+	"purge": {
+		Label: "Purge…", Class: "dead", Confirm: "Purge this queue", Reason: true,
+		Help: "Discards all waiting, leased and delayed events. Dead letters stay.",
+	},
 	"drain": {
 		Label: "Drain…", Class: "dead", Confirm: "Drain this emitter", Reason: true,
 		Help: "Sets draining: true in the spec. The emitter never gets the events that arrive from then on, and is removed when it is done.",
@@ -121,6 +129,9 @@ func (v *visit) emitterAction(verb, channel, name string) action {
 	a := emitterActions[verb]
 	a.URL = link("emitter", "channel", channel, "name", name, "do", verb, "back", v.With())
 	a.Command, a.Denied = command("emitter", verb, channel+"/"+name), v.Needs("operator", "")
+	if verb == "purge" {
+		a.Command += " --reason REASON"
+	}
 	if verb == "drain" {
 		a.URL = link("emitter", "channel", channel, "name", name, "do", verb) // the emitter's page may be gone afterwards
 		a.Command, a.Denied = applyCommand(channel), v.Needs("admin", "")
@@ -138,6 +149,10 @@ func (v *visit) controlEmitter() (err error) {
 		n, err = v.retryEmitter(channel, name)
 	case "pause", "resume":
 		n.Title, err = capital(verb)+"d "+n.Title, v.api.PauseEmitter(v.ctx, channel, name, verb == "pause", "")
+	case "purge":
+		var purged apitype.Purged
+		purged, err = v.api.PurgeQueue(v.ctx, channel, name, v.field("reason"))
+		n.Title = "Discarded " + words.Count(purged.Discarded, "event") + " of " + n.Title
 	case "drain":
 		n.Title, page, err = n.Title+" takes no new events", channelPage(channel), v.drain(channel, name)
 		n.Text = "Set draining: true in your own file too, or its next apply undoes this."

@@ -126,6 +126,9 @@ func failureStep(f apitype.Failure, when string) step {
 	if f.Status != 0 {
 		s.Title = fmt.Sprint("An attempt got ", f.Status)
 	}
+	if received, end, _ := strings.Cut(f.Error, "; "); f.Class == "lease" {
+		s.Title, s.Text = capital(received), words.Sentence(capital(end))
+	}
 	if f.Class == "permanent" {
 		s.Tone = "dead"
 	}

@@ -42,7 +42,7 @@ func (e *emitter) trouble() int {
 func LedgerRow(m *fsm.Machine, channelIndex uint64, e fsm.BalanceRow) (row apitype.LedgerRow, parkedBatches uint64) {
 	row = apitype.LedgerRow{
 		Emitter: e.Emitter, Owner: e.Owner, Epoch: e.Epoch, Accepted: e.Accepted, Delivered: e.Delivered, Dead: e.Dead,
-		Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Filtered: e.Filtered, Pending: e.Pending,
+		Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Filtered: e.Filtered, Pending: e.Pending, Moved: e.Moved,
 		Balanced: e.Balanced(), Paused: e.Paused, Draining: e.Draining, Removed: e.Removed,
 	}
 	parkedBatches, row.Parked = m.Parked(delivery.EmitterRef{ChannelIndex: channelIndex, EmitterIndex: e.EmitterIndex})
@@ -75,7 +75,7 @@ func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.Balan
 		Channel: c.Name, Name: row.Emitter, Kind: string(declared.Kind), Destination: destination(declared), Recent: v.recent[e.ref].Rates(v.seconds),
 	}
 	e.Ledger, e.ParkedKeys = LedgerRow(v.deps.Machine, c.Index, row)
-	if owned := v.owned[ownedKey{row.Owner, e.ref}]; owned != nil && !row.Paused {
+	if owned := v.owned[ownedKey{row.Owner, e.ref}]; owned != nil && (!row.Paused || declared.Queue != nil) {
 		e.runs, e.status = true, owned.Status
 	}
 	s := &e.status
@@ -84,6 +84,10 @@ func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.Balan
 		e.LastFailure = &apitype.Failure{
 			At: apitype.Timestamp(f.At.UnixNano()), Class: f.Class.String(), Status: f.Status, Error: f.Reason, Response: f.Body.For(v.consumer(c.Name)),
 		}
+	}
+	if s.Queue != nil {
+		e.Queue = &apitype.Queue{LastReceive: s.Queue.LastReceive.UTC()}
+		e.Queue.Waiting, e.Queue.Leased, e.Queue.Delayed = s.Queue.Divide(row.Pending)
 	}
 	e.OldestPending = v.oldestPending(&e)
 	e.State, e.Detail, e.Since = v.stateOf(&e)
@@ -150,7 +154,7 @@ func (e *emitter) loses() bool { return e.channel.Spec.Semantics == spec.AtMostO
 // stalled reports whether old events wait although the emitter is neither busy nor waiting for anything that it knows.
 func (v *view) stalled(e *emitter) bool {
 	s, quiet := &e.status, startsWithin+e.linger
-	if s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < quiet {
+	if waitsForWorkers := s.Queue != nil && !s.Oldest.IsZero(); waitsForWorkers || s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < quiet {
 		return false
 	}
 	return s.InFlight+s.Retrying == 0 && s.NextAttempt.IsZero() && min(v.now.Sub(s.LastSuccess), s.RunsFor, v.waited(e)) > quiet
@@ -168,6 +172,8 @@ func destination(e *spec.Emitter) string {
 		}
 	case e.File != nil:
 		return e.File.Directory
+	case e.Queue != nil:
+		return e.Queue.Name
 	case e.Plugin != nil:
 		return e.Plugin.Name
 	}

@@ -36,10 +36,12 @@ var (
 	emitterFailing = kind{"emitter-failing", []string{"RetryRate", "AuthFailing", "KeyStuck"}}
 	emitterBehind  = kind{"emitter-behind", []string{"DeliveryLag"}}
 	emitterPaused  = kind{"emitter-paused", []string{"EmitterStuck"}}
+	queueWaiting   = kind{"queue-waiting", []string{"QueueWaiting"}}
+	oftenReceived  = kind{"often-received", []string{"QueueOftenReceived"}}
 
 	viewKinds = []kind{
 		noLeader, unbalanced, nodeSilent, nodeNotReady, noSpareVoter, emitterHeld, emitterDown, keysParked, sourceFailing,
-		deadLetters, poison, emitterFailing, emitterBehind, emitterPaused,
+		deadLetters, poison, emitterFailing, emitterBehind, emitterPaused, queueWaiting, oftenReceived,
 	}
 )
 

@@ -33,6 +33,7 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	if f, ok := v.stateFinding(e); ok {
 		all = append(all, f)
 	}
+	all = append(all, v.queueFindings(e)...)
 	if e.ParkedKeys > 0 {
 		all = append(all, v.parkedFinding(e, groups))
 	}
@@ -73,7 +74,7 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		f.Remedy = "Raise the destination's limit, or send larger batches."
 	case e.State == apitype.EmitterPaused && e.Ledger.Pending > 0:
 		k, f.Title, f.Remedy, f.Command = emitterPaused, e.String()+" is paused", "Resume it when its destination is ready.", "penstock emitter resume "+e.String()
-	case e.State == apitype.EmitterOK && e.Ledger.Pending > behindBy && v.waited(e) > failsFor:
+	case e.State == apitype.EmitterOK && e.Queue == nil && e.Ledger.Pending > behindBy && v.waited(e) > failsFor:
 		k, f.Title, f.Cause = emitterBehind, e.String()+" is far behind", "It delivers "+words.Rate(e.Recent.Delivered)+" events a second"
 		f.Remedy = "If the backlog does not shrink, raise the emitter's concurrency, or send larger batches."
 	default:

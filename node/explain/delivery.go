@@ -115,6 +115,8 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 		d.Next = "it waits for the emitter to be given an owner"
 	case run.Last > em.DecidedSeq:
 		d.Next = em.Owner + " has yet to apply the filter to its batch"
+	case em.Spec.Queue != nil:
+		s.explainQueued(f, em, r, d)
 	case em.Paused:
 		d.Next = "the emitter is paused"
 	case r.Attempted && em.Semantics == spec.AtMostOnce:

@@ -34,16 +34,17 @@ type Service struct {
 	machine *fsm.Machine
 	reader  *logread.Reader
 	owners  Owners
+	now     func() time.Time
 }
 
-// New returns a service that reads this node's state and log.
-func New(machine *fsm.Machine, reader *logread.Reader, owners Owners) *Service {
-	return &Service{machine: machine, reader: reader, owners: owners}
+// New returns a service that reads this node's state and log. now is the cluster's time.
+func New(machine *fsm.Machine, reader *logread.Reader, owners Owners, now func() time.Time) *Service {
+	return &Service{machine: machine, reader: reader, owners: owners, now: now}
 }
 
 // Query selects the events to explain.
 type Query struct {
-	// ID is an event's id, or the webhook-id of an event or a batch.
+	// ID is an event's id, its SQS message id, or the webhook-id of an event or a batch.
 	ID string
 	// Source, unless it is empty, restricts the search to the events with this source.
 	Source string

@@ -27,7 +27,7 @@ type bed struct {
 
 func newBed(t *testing.T) *bed {
 	b := testbed.New(t)
-	return &bed{Bed: b, t: t, service: New(b.Machine, logread.New(b.Log, b.Machine, 1<<20), silentOwners{})}
+	return &bed{Bed: b, t: t, service: New(b.Machine, logread.New(b.Log, b.Machine, 1<<20), silentOwners{}, time.Now)}
 }
 
 type silentOwners struct{}

@@ -24,6 +24,17 @@ type found struct {
 
 // locate finds the events with the id. complete is false when the deadline came first.
 func (s *Service) locate(ctx context.Context, w wanted) (out []found, complete bool, err error) {
+	if out = s.locateMessage(ctx, w.id); len(out) > 0 {
+		return out, true, nil
+	}
+	if out, complete, err = s.remembered(w); len(out) > 0 || err != nil {
+		return out, complete, err
+	}
+	return s.scanFor(ctx, w)
+}
+
+// remembered finds the events that the dedup table has.
+func (s *Service) remembered(w wanted) (out []found, complete bool, err error) {
 	for _, l := range s.machine.Lookup(w.hash) {
 		if len(out) == maxExplained {
 			return out, false, nil
@@ -41,10 +52,7 @@ func (s *Service) locate(ctx context.Context, w wanted) (out []found, complete b
 		}
 		out = append(out, f)
 	}
-	if len(out) > 0 {
-		return out, true, nil
-	}
-	return s.scanFor(ctx, w)
+	return out, true, nil
 }
 
 // read loads the event at f's position. f stays unreadable if the log no longer has it.

@@ -15,8 +15,9 @@ type resolved struct {
 	emitter fsm.EmitterInfo
 	answer  *apitype.Delivery
 	// epoch is the highest epoch seen so far in the scan. The state machine refused outcomes with a lower one.
-	epoch uint64
-	done  bool
+	epoch  uint64
+	done   bool
+	leased bool // the last failure of the timeline is a lease whose end is not known yet
 	// fromStart means that the scan sees all outcomes. The first ones of a carried event may be deleted.
 	fromStart bool
 }
@@ -61,6 +62,7 @@ const maxFailures = 16
 // note adds an outcome to the delivery's timeline. stamp is that of the outcome's entry. The log has only the last of
 // the attempts that one outcome counts, and no response.
 func (r *resolved) note(o command.Outcome, stamp int64) {
+	r.noteLease(o)
 	d := r.answer
 	if o.Kind == delivery.Dead || o.Kind == delivery.Poison {
 		d.DeadLetteredAt = apitype.Timestamp(stamp)
@@ -75,9 +77,11 @@ func (r *resolved) note(o command.Outcome, stamp int64) {
 	d.Failures = append(d.Failures[max(0, len(d.Failures)+1-maxFailures):], f)
 }
 
+var resolving = []command.Kind{command.KindOutcomes, command.KindAssign, command.KindVerdicts, command.KindPurge}
+
 // outcomesIn applies one command to the deliveries, and returns how many of them it finished.
 func (s *Service) outcomesIn(ctx context.Context, c []byte, stamp int64, seq uint64, open []*resolved) (finished int) {
-	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign && kind != command.KindVerdicts {
+	if kind, _, err := command.Split(c); err != nil || !slices.Contains(resolving, kind) {
 		return 0
 	}
 	decoded, err := command.Decode(c)
@@ -93,11 +97,17 @@ func (s *Service) outcomesIn(ctx context.Context, c []byte, stamp int64, seq uin
 				r.done, r.answer.State, r.answer.Next = true, "filtered", "nothing: it did not match the emitter's types or filter, or the emitter was draining"
 				finished++
 			}
+		case command.Purge:
+			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && seq <= cmd.Last && r.answer.State == stateResolved {
+				r.done, r.answer.State, r.answer.Next = true, "discarded", "nothing: the queue was purged"
+				finished++
+			}
 		case command.Outcomes:
-			if o, ok := r.outcome(cmd, seq); ok {
+			for _, o := range r.outcomes(cmd, seq) {
 				r.note(o, stamp)
 				if r.done = s.explainOutcome(ctx, o, seq, r.emitter, r.answer); r.done {
 					finished++
+					break
 				}
 			}
 		}
@@ -120,18 +130,18 @@ func (r *resolved) filteredBy(cmd command.Verdicts, seq uint64) bool {
 	})
 }
 
-func (r *resolved) outcome(cmd command.Outcomes, seq uint64) (command.Outcome, bool) {
+func (r *resolved) outcomes(cmd command.Outcomes, seq uint64) (all []command.Outcome) {
 	em := r.emitter
 	if r.done || cmd.ChannelIndex != em.ChannelIndex || cmd.EmitterIndex != em.EmitterIndex || cmd.Epoch > em.Epoch || cmd.Epoch < r.epoch {
-		return command.Outcome{}, false
+		return nil
 	}
 	r.epoch = cmd.Epoch
 	for _, o := range cmd.Outcomes {
 		if o.First <= seq && seq <= o.Last {
-			return o, true
+			all = append(all, o)
 		}
 	}
-	return command.Outcome{}, false
+	return all
 }
 
 // explainOutcome applies one outcome. final is false after a failed attempt or a dead letter, because more
@@ -142,12 +152,16 @@ func (s *Service) explainOutcome(ctx context.Context, o command.Outcome, seq uin
 	switch o.Kind {
 	case delivery.Delivered, delivery.Replayed:
 		d.State, d.Next, d.LastClass, final = "delivered", "nothing: it is delivered", "", true
-		if o.Reason != "" { // by a replay to another emitter
+		if o.Reason != "" { // to a worker, or by a replay to a queue or to another emitter
 			d.Next, d.LastReason = d.Next+" "+o.Reason, ""
 		}
 	case delivery.Filtered:
-		d.State, d.Next = "filtered", nextFiltered
+		if d.State, d.Next = "filtered", nextFiltered; o.Reason != "" {
+			d.Next, d.LastReason, d.LastAttempt = "nothing: "+o.Reason, "", ""
+		}
 		return true
+	case delivery.Moved:
+		d.State, d.Next, d.LastReason, final = "delivered", "nothing: its receives were used up, so it was moved "+o.Reason, "", true
 	case delivery.Lost:
 		d.State, d.Next, d.LastClass, final = "lost", "nothing: an at-most-once channel tries once", o.Class.String(), true
 	case delivery.Dead, delivery.Poison:

@@ -57,6 +57,8 @@ type Service struct {
 	// Webhooks admits inbound webhooks, with a quarter of the limits. The node must read a stranger's body before it
 	// can verify the signature, so these requests must not take the room of producers.
 	Webhooks *Admission
+	// Unverified admits large requests to the SQS port until their signature is verified, with half of the limits.
+	Unverified *Admission
 
 	deps           Deps
 	cfg            atomic.Pointer[Config]
@@ -70,7 +72,7 @@ type Service struct {
 // New returns a Service and registers its metrics.
 func New(cfg Config, deps Deps) *Service {
 	s := &Service{
-		Producers: newAdmission(), Webhooks: newAdmission(),
+		Producers: newAdmission(), Webhooks: newAdmission(), Unverified: newAdmission(),
 		deps: deps, secretWarnings: rate.Sometimes{Interval: time.Minute},
 		inFlight: inFlight{byChannel: map[uint64]int64{}},
 	}
@@ -85,6 +87,7 @@ func (s *Service) SetConfig(cfg Config) {
 	s.cfg.Store(&cfg)
 	s.Producers.resize(cfg.InFlight, cfg.InFlightBytes)
 	s.Webhooks.resize(max(1, cfg.InFlight/4), cfg.InFlightBytes/4)
+	s.Unverified.resize(max(1, cfg.InFlight/2), cfg.InFlightBytes/2)
 }
 
 // Config returns the current limits.

@@ -66,7 +66,7 @@ func (p *project) env() []string {
 	env = append(env, "PENSTOCK_IMAGE="+p.name+":test", "COMPOSE_PROJECT_NAME="+p.name, "PENSTOCK_SECRETS="+p.secrets, "PENSTOCK_TOKEN_FILE="+p.token("admin"))
 	for _, n := range nodes {
 		_, port, _ := net.SplitHostPort(p.addrs[n])
-		env = append(env, "PENSTOCK_PORT_"+strings.ToUpper(n)+"="+port)
+		env = append(env, "PENSTOCK_PORT_"+strings.ToUpper(n)+"="+port, "PENSTOCK_SQS_PORT_"+strings.ToUpper(n)+"=0") // any free one
 	}
 	return env
 }

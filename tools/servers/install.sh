@@ -21,6 +21,11 @@ declare -A versions=(
 	[schemathesis]=4.32.5
 	[openapi-python-client]=0.29.1
 	[typescript]=5.9.3
+	[boto3]=1.45.8
+	[awscli]=1.46.3
+	[sqs-js]=3.1193.0
+	[sqs-java]=2.59.7
+	[gocloud]=0.49.0
 	[mypy]=1.18.2
 	[kubernetes-1.34]=1.34.3
 	[kubernetes-1.30]=1.30.3
@@ -56,6 +61,22 @@ from_debian() {
 	(cd "$dir" && apt-get download -q "$@" >/dev/null && for package in *.deb; do dpkg -x "$package" .; done && rm ./*.deb)
 }
 
+# gocloud_suite builds the conformance tests of gocloud.dev for SQS. They normally play recorded answers. This build takes its
+# endpoint from the environment. It shares Penstock's go.mod, so that most of its packages are compiled already.
+gocloud_suite() {
+	local from
+	from=$(cd / && go mod download -json "gocloud.dev@v$version" | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
+	cp -r --no-preserve=mode "$from" "$dir"
+	grep -v penstock go.mod | sed '1i module gocloud.dev' >"$dir/own.mod"
+	sed -n '/^require (/,/^)/p' "$dir/go.mod" >>"$dir/own.mod"
+	mv "$dir/own.mod" "$dir/go.mod"
+	cat go.sum >>"$dir/go.sum"
+	sed -i -e '\#internal/testing/setup#d' \
+		-e 's#cfg, rt, closer, _ := setup.*#cfg, _ := config.LoadDefaultConfig(ctx); rt, closer := http.DefaultTransport, func() {}#' \
+		"$dir/pubsub/awssnssqs/awssnssqs_test.go"
+	GOGC=400 go -C "$dir" test -mod=mod -vet=off -c -o suite ./pubsub/awssnssqs
+}
+
 fetch() {
 	case $name in
 	kafka)
@@ -63,6 +84,16 @@ fetch() {
 		mvn --quiet --batch-mode --file tools/servers/pom.xml -Dkafka="$version" -DoutputDirectory="$dir" \
 			org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
 		;;
+	sqs-java)
+		need mvn "apt-get install maven"
+		mvn --quiet --batch-mode --file tools/servers/sqs-pom.xml -Dsdk="$version" -DoutputDirectory="$dir" \
+			org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
+		;;
+	sqs-js)
+		need npm "apt-get install npm"
+		npm install --silent --no-package-lock --prefix "$dir" "@aws-sdk/client-sqs@$version"
+		;;
+	gocloud) gocloud_suite ;;
 	postgresql-15)
 		if [ -x /usr/lib/postgresql/15/bin/initdb ]; then ln -s /usr/lib/postgresql/15 "$dir"; else from_conda postgresql=15; fi
 		;;
@@ -81,7 +112,7 @@ fetch() {
 	syslog-ng) update_lists; from_debian $(with_libraries syslog-ng-core syslog-ng-mod-http) ;;
 	collectd) update_lists; from_debian $(with_libraries collectd-core) libyajl2 ;;
 	tinyproxy) from_debian tinyproxy-bin ;;
-	mypy | schemathesis | openapi-python-client) /usr/bin/python3 -m venv "$dir" && "$dir/bin/pip" install --quiet "$name==$version" ;;
+	boto3 | awscli | mypy | schemathesis | openapi-python-client) /usr/bin/python3 -m venv "$dir" && "$dir/bin/pip" install --quiet "$name==$version" ;;
 	typescript)
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "typescript@$version" @types/node@18.19.130

@@ -67,6 +67,11 @@ service:
   type: ClusterIP
   annotations: {}
 
+# Serves workers at port 7075 of the Service, in the protocol of SQS (docs/guides/queues.md).
+queues:
+  enabled: false
+  keys: ""                 # a Secret with the secrets of access keys, for ${file:/etc/penstock/keys/KEY} in tokens.yaml
+
 # Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.
 # It is off by default, because policies add up: without clients, it opens the HTTP port that your own policy closes.
 networkPolicy:

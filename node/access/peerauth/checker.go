@@ -6,6 +6,7 @@
 package peerauth
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strconv"
@@ -87,7 +88,10 @@ func (c *Checker) checkMethod(q peer.Request) error {
 	if !listed && strings.HasPrefix(q.Method, cluster.MethodPrefix) {
 		p.nodes = true // members read each other's log and snapshots
 	}
-	_, _, err := c.check(q, q.Method, p)
+	_, granted, err := c.check(q, q.Method, p)
+	if err == nil && p.named && c.auth.Enabled() && !bytes.HasPrefix(q.Body, []byte(granted+"\n")) {
+		return fmt.Errorf("%w: %s is not for the queue %.128q of its grant", access.ErrForbidden, q.Method, granted)
+	}
 	return err
 }
 
@@ -132,12 +136,12 @@ func (c *Checker) checkRequest(from string, a access.Actor, channel string, body
 }
 
 // checkOwnRequest checks a request that a member proposes without a caller. The channel must have a way in that needs
-// no token.
+// no token: inbound webhooks, or the copies for a queue.
 func (c *Checker) checkOwnRequest(from string, body []byte) error {
 	if request, err := event.DecodeRequest(body); err == nil {
 		// If the versions differ, the state machine refuses the request as stale, or the sender is a moment ahead.
 		ch, ok := c.channels.ChannelByIndex(request.Header().ChannelIndex)
-		if !ok || ch.Version != request.Header().SpecVersion || ch.Spec.Inbound != nil {
+		if !ok || ch.Version != request.Header().SpecVersion || ch.Spec.Inbound != nil || ch.Spec.HasQueue() {
 			return nil
 		}
 	}

@@ -37,7 +37,7 @@ func newLeader(t testing.TB) leader {
 	file, requests := "tokens:\n", map[string]*http.Request{}
 	for name, rule := range map[string]string{
 		"producer": "producer:orders", "erp": "producer:orders source=erp/*", "consumer": "consumer:*",
-		"viewer": "viewer", "operator": "operator", "admin": "admin",
+		"viewer": "viewer", "operator": "operator", "admin": "admin", "worker": "worker:orders",
 	} {
 		token := access.NewToken()
 		hash, err := access.Hash(token)
@@ -64,7 +64,7 @@ func (l leader) send(sender, method string, body []byte) (err error) {
 
 func (l leader) admitted(method string, body []byte) string {
 	var out []string
-	for _, sender := range strings.Fields("producer consumer viewer operator admin node outsider outsider+admin") {
+	for _, sender := range strings.Fields("producer consumer worker viewer operator admin node outsider outsider+admin") {
 		if l.send(sender, method, body) == nil {
 			out = append(out, sender)
 		}
@@ -91,6 +91,7 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
 		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "removed-nodes", "source-gap", "cluster.log-read", "cluster.snapshot-read", "node.report"},
+		"operator admin":        {"purge"},
 		"admin node":            {"assign", "handover"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
 		"operator admin node":   {"audit-intent", "dedup-bound"},
@@ -99,6 +100,14 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"operator admin node outsider outsider+admin": {"audit-outcome"},
 	}, got)
 	require.NoError(t, l.send("outsider", "cluster.report", nil))
+}
+
+func TestAWorkersGrantOpensOnlyItsOwnQueue(t *testing.T) {
+	l := newLeader(t)
+	for _, method := range []string{"queue.receive", "queue.settle"} {
+		require.Equal(t, "worker", l.admitted(method, []byte("orders\n{}")))
+		require.Empty(t, l.admitted(method, []byte("orders2\n{}")))
+	}
 }
 
 func request(t testing.TB, channel uint64, offset *event.Offset, sources ...string) []byte {

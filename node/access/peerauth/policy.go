@@ -11,10 +11,12 @@ type policy struct {
 	roles   []access.Role // a client needs one of these; without any, no client may
 	nodes   bool          // a node may send it on its own behalf, without a grant
 	leaving bool          // a node that has just been removed may still send it
+	named   bool          // the first line of the request names the queue for which the client needs its role
 }
 
 var (
 	producer = []access.Role{access.Producer}
+	worker   = []access.Role{access.Worker}
 	viewer   = []access.Role{access.Viewer}
 	operator = []access.Role{access.Operator}
 	admin    = []access.Role{access.Admin}
@@ -31,6 +33,7 @@ var commands = map[command.Kind]policy{
 	command.KindJobControl:    {roles: operator},
 	command.KindEmitterPause:  {roles: operator},
 	command.KindGapDecision:   {roles: operator},
+	command.KindPurge:         {roles: staff},
 
 	// Removing a member moves its emitters first.
 	command.KindAssign:   {roles: admin, nodes: true},
@@ -75,6 +78,11 @@ var methods = map[string]policy{
 	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of answers for the groups of dead letters
 	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started
 	"dlq.attempts":       {roles: viewer, nodes: true},
+
+	"queue.receive": {roles: worker, named: true},
+	"queue.settle":  {roles: worker, named: true},
+	"queue.await":   {nodes: true}, // all workers share one wait
+	"queue.count":   {nodes: true}, // several roles may count, on the queue or on its channel
 }
 
 // statusMethods are open to every node that was not removed, because it uses them while it joins.

@@ -1,6 +1,7 @@
 package listen
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -155,4 +156,19 @@ func Handler(next http.Handler, clientName func(*http.Request) string) http.Hand
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// Evictable implements api.SQSConfig.Evictable. All requests to that port are POSTs, so its handler says which ones may
+// be interrupted. client is "" until the request has proved a credential. Only the request's goroutine may call it.
+func Evictable(ctx context.Context, client string, may bool) {
+	c, ok := ctx.Value(connKey{}).(*limitedConn)
+	if !ok {
+		return
+	}
+	c.of.mu.Lock()
+	defer c.of.mu.Unlock()
+	c.of.unlistLocked(c)
+	if c.client = cmp.Or(c.client, client); may {
+		c.of.listLocked(c, true)
+	}
 }

@@ -13,6 +13,7 @@ type Descriptors struct {
 	count   func() int
 	own     int // open descriptors other than connections, when last counted
 	lowered bool
+	ports   int // share the remainder equally
 }
 
 // ownDescriptors is the assumed number of open files if they cannot be counted.
@@ -46,7 +47,7 @@ func (d *Descriptors) fit(want Limits, open int, log *slog.Logger) Limits {
 	if n := d.count(); n >= 0 {
 		d.own = max(n-open, 0)
 	}
-	room := d.most - d.own - max(d.most/8, 32)
+	room := (d.most - d.own - max(d.most/8, 32)) / max(d.ports, 1)
 	if room >= want.Served+want.Crowded+want.Local {
 		d.lowered = false
 		return want
@@ -64,11 +65,18 @@ func (d *Descriptors) fit(want Limits, open int, log *slog.Logger) Limits {
 	return fits
 }
 
-// Fit gives l the wanted limits, or lower ones if descriptors are short. It then closes excess idle connections.
-func (d *Descriptors) Fit(l *Listener, want Limits, log *slog.Logger) {
-	l.resize(d.fit(want, l.opened(), log))
-	if d.lowered {
-		l.trim()
+// Fit gives each port the wanted limits, or lower ones if descriptors are short. It then closes excess idle connections.
+func (d *Descriptors) Fit(ports []*Listener, want Limits, log *slog.Logger) {
+	open := 0
+	for _, l := range ports {
+		open += l.opened()
+	}
+	d.ports = len(ports)
+	fits := d.fit(want, open, log)
+	for _, l := range ports {
+		if l.resize(fits); d.lowered {
+			l.trim()
+		}
 	}
 }
 

@@ -61,6 +61,13 @@ func Limit(l net.Listener, limits Limits) *Listener {
 	return c
 }
 
+// Beside wraps the listener of another port. It has its own connections, but its strangers share the CPU with those of l.
+func (l *Listener) Beside(other net.Listener, limits Limits) *Listener {
+	beside := Limit(other, limits)
+	beside.strangers = l.strangers
+	return beside
+}
+
 // Metric returns the metric of the strangers' share of the CPU.
 func (l *Listener) Metric() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{

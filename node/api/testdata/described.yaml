@@ -231,6 +231,7 @@ operations:
   GET /v1/emitters/{channel}/{emitter}: {id: getEmitter, tag: emitters, summary: Show an emitter with its findings}
   POST /v1/emitters/{channel}/{emitter}/retry: {id: retryEmitter, tag: emitters, summary: Try the destination and the parked keys now, statuses: [409]}
   POST /v1/emitters/{channel}/{emitter}/test: {id: testEmitter, tag: emitters, summary: Send a marked request to the destination, statuses: [409]}
+  POST /v1/emitters/{channel}/{emitter}/purge: {id: purgeQueue, tag: emitters, summary: Discard the pending events of a queue, statuses: [409]}
   POST /v1/emitters/{channel}/{emitter}/pause: {id: pauseEmitter, tag: emitters, summary: Stop all attempts of an emitter, statuses: [409]}
   POST /v1/emitters/{channel}/{emitter}/resume: {id: resumeEmitter, tag: emitters, summary: End the pause of an emitter, statuses: [409]}
 
@@ -345,7 +346,7 @@ operations:
 refine:
   Problem.committed: {enum: ["no", unknown]}
   Caller.credential: {enum: [token, oidc, cert, none]}
-  HeldRole.role: {enum: [producer, consumer, viewer, operator, admin]}
+  HeldRole.role: {enum: [producer, consumer, worker, viewer, operator, admin]}
   Channel.spec: &object {type: object, additionalProperties: true}
   Applied.spec: *object
   ChannelPreview.changes: {nullable: true}

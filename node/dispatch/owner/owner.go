@@ -61,6 +61,8 @@ type Deps struct {
 	NextOwners func() []string
 	// Overfull reports whether an emitter has more undelivered events than this node may keep.
 	Overfull func(fsm.EmitterInfo) bool
+	// Redrive commits a copy of a queue's event to the queue that its spec names.
+	Redrive func(ctx context.Context, from *spec.Queue, b *emit.Batch) error
 	// RunReplays runs alongside each emit.Run until ctx ends, with the same target.
 	RunReplays func(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps)
 }
@@ -100,6 +102,9 @@ func ownershipOf(info fsm.Ownership) ownership {
 // sameSettings reports whether a runner that was started with a also serves b. It must cover every part of the
 // channel that runConfig uses.
 func sameSettings(a, b fsm.EmitterInfo) bool {
+	if a.Paused != b.Paused {
+		return false
+	}
 	return a.ChannelVersion == b.ChannelVersion ||
 		a.Semantics == b.Semantics && a.Order == b.Order && a.OnKeyFailure == b.OnKeyFailure &&
 			reflect.DeepEqual(a.Spec, b.Spec)
@@ -226,7 +231,7 @@ func (r *Runners) nameInUse(info fsm.Ownership) bool {
 func (r *Runners) wanted(all []fsm.Ownership) map[ownership]fsm.Ownership {
 	want := make(map[ownership]fsm.Ownership)
 	for _, info := range all {
-		if info.Owner != r.deps.NodeID || info.Paused || info.NextOwner != "" || r.handovers.begun[ownershipOf(info)] {
+		if info.Owner != r.deps.NodeID || info.Paused && !r.isQueue(info.Ref) || info.NextOwner != "" || r.handovers.begun[ownershipOf(info)] {
 			continue
 		}
 		want[ownershipOf(info)] = info
@@ -323,12 +328,13 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	cfg.Hurry = r.hurry
 	deps := emit.Deps{
 		Source: &source{
-			machine: r.deps.Machine, reader: r.deps.Reader, filters: r.deps.Filters, ref: info.EmitterRef,
+			machine: r.deps.Machine, reader: r.deps.Reader, filters: r.deps.Filters, ref: info.EmitterRef, emitter: info.Spec,
 		},
 		Proposer:    &proposer{deps: r.deps, info: info},
 		DeadLetters: &volumeWriter{deps: r.deps},
 		Lease:       r.deps.Lease,
 		Target:      emit.NewTarget(cfg, sink, r.deps.Lease, r.deps.Metrics),
+		Queue:       queueDeps{&r.deps, info},
 		Control:     emit.NewControl(),
 		Room:        r.room,
 		Metrics:     r.deps.Metrics,
@@ -341,7 +347,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 
 // startReplays starts Deps.RunReplays and returns a function that stops it and waits.
 func (r *Runners) startReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) func() {
-	if r.deps.RunReplays == nil {
+	if r.deps.RunReplays == nil || info.Paused {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -358,7 +364,7 @@ func (r *Runners) startReplays(ctx context.Context, info fsm.EmitterInfo, cfg em
 
 func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 	return emit.Config{
-		Channel: info.Channel, EmitterRef: info.EmitterRef, Epoch: info.Epoch,
+		Channel: info.Channel, EmitterRef: info.EmitterRef, Epoch: info.Epoch, Paused: info.Paused,
 		Emitter: info.Spec, Semantics: info.Semantics, Order: info.Order, OnKeyFailure: info.OnKeyFailure,
 		Node: deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
 		Moved:    func() bool { return moved(deps.Machine, info.EmitterRef, info.Epoch) },

@@ -91,9 +91,10 @@ func (g *RowGate) owners(ch fsm.ChannelInfo) int64 {
 
 // withinShare leaves out the first failures of batches while the channel has its share of the rows for them. The
 // batches stay pending and are retried. To hold the emitter instead would keep it from ever freeing a row.
+// A queue needs every row, so it asks queueDeps.MayLease first.
 func (p *proposer) withinShare(outcomes []emit.Outcome) []emit.Outcome {
 	g, failed := p.deps.Rows, func(o emit.Outcome) bool { return o.Kind == delivery.Failed }
-	if g == nil || !slices.ContainsFunc(outcomes, failed) {
+	if g == nil || p.info.Spec.Queue != nil || !slices.ContainsFunc(outcomes, failed) {
 		return outcomes
 	}
 	own, all := g.machine.RowsOf(p.info.ChannelIndex)

@@ -13,6 +13,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
@@ -26,6 +27,7 @@ type source struct {
 	reader  *logread.Reader
 	filters *routing.Workers
 	ref     delivery.EmitterRef
+	emitter spec.Emitter
 
 	// gate keeps its compiled filter between batches. A read takes it out while it uses it.
 	gate atomic.Pointer[routing.Gate]
@@ -122,6 +124,7 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (c emit.Batch,
 	if err := s.markFailed(ctx, c.Deliveries, failed); err != nil {
 		return c, false, err
 	}
+	s.markForQueues(c.Deliveries)
 	c.ID = s.machine.BatchID(s.ref, ends[0], ends[1])
 	c.Prior = s.prior(next.First)
 	// The resolved set only grows, so comparing sizes is enough.

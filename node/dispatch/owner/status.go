@@ -62,11 +62,18 @@ func (r *Runners) Statuses(ctx context.Context) map[delivery.EmitterRef]emit.Sta
 	return all
 }
 
+// Control returns the way into an emitter, or nil if it does not run on this node. It is safe for concurrent use.
+func (r *Runners) Control(ref delivery.EmitterRef) *emit.Control {
+	r.controls.mu.Lock()
+	defer r.controls.mu.Unlock()
+	return r.controls.of[ref].run
+}
+
 // RetryAll is emit.Control.RetryAll for an emitter that runs on this node. It is safe for concurrent use.
 func (r *Runners) RetryAll(ctx context.Context, ref delivery.EmitterRef) (stuck int, probe bool, err error) {
-	c := r.controls.all()[ref]
-	if c.run == nil {
+	c := r.Control(ref)
+	if c == nil {
 		return 0, false, errors.New("the emitter does not run on " + r.deps.NodeID + " now")
 	}
-	return c.run.RetryAll(ctx)
+	return c.RetryAll(ctx)
 }

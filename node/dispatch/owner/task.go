@@ -20,14 +20,14 @@ type task interface {
 	current() bool
 }
 
-// taskOf reports false if the epoch of o has ended.
+// taskOf reports false if the epoch of o has ended, or its pause has changed.
 func (r *Runners) taskOf(o fsm.Ownership) (task, bool) {
 	if o.Kind == fsm.KindSource {
 		info, ok := r.deps.Machine.Source(o.Ref.EmitterIndex)
 		return sourceTask{&r.deps, info}, ok && info.Epoch == o.Epoch
 	}
 	info, ok := r.deps.Machine.Emitter(o.Ref)
-	return &emitterTask{runners: r, info: info, compared: info}, ok && info.Epoch == o.Epoch
+	return &emitterTask{runners: r, info: info, compared: info}, ok && info.Epoch == o.Epoch && info.Paused == o.Paused
 }
 
 type emitterTask struct {

@@ -117,7 +117,7 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 		in, invalid := filter.NewInput(e), n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
 		for _, x := range active {
 			// Stopping inside an event divides the group, so it is the last resort.
-			if t.decideEvent(x, in, invalid); time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
+			if t.decideEvent(x, in, e.Addressee(), invalid); time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
 				return false
 			}
 		}
@@ -133,9 +133,15 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 }
 
 // decideEvent adds the verdict for the emitter's next event.
-func (t *turn) decideEvent(x *tally, in *filter.Input, invalid bool) {
+func (t *turn) decideEvent(x *tally, in *filter.Input, addressee string, invalid bool) {
 	f, v := x.filter, &x.verdicts
 	v.Last, f.served = v.Last+1, t.began
+	if addressee != "" && t.level >= fsm.LevelQueues {
+		if addressee == f.Emitter {
+			v.Selected = append(v.Selected, v.Last)
+		}
+		return
+	}
 	if invalid && !f.Selection.Draining { // every filter might miss an invalid event, and nobody would see it
 		v.Selected = append(v.Selected, v.Last) // it is never sent without a replay, which asks the filter
 		return

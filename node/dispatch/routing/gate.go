@@ -57,7 +57,7 @@ func (g *Gate) Letter(ctx context.Context, d *fsm.DeadLetter, e event.Event, inv
 func (g *Gate) Event(ctx context.Context, j *fsm.Job, e event.Event) (filter.Result, error) {
 	result, err := g.decide(ctx, e, true)
 	earlier := spec.Selection{Types: j.Types, Filter: j.Filter}
-	if err != nil || result.Verdict == filter.NoMatch || earlier.Equal(g.selector.Selection) {
+	if err != nil || result.Verdict == filter.NoMatch || e.Addressee() != "" || earlier.Equal(g.selector.Selection) {
 		return result, err
 	}
 	g.earlier.use(earlier)
@@ -72,6 +72,12 @@ func (g *Gate) decide(ctx context.Context, e event.Event, own bool) (filter.Resu
 	to, ok := g.machine.Emitter(g.to)
 	if !ok {
 		return filter.Result{}, errors.New("the emitter was removed")
+	}
+	switch addressee := e.Addressee(); {
+	case addressee == to.Emitter:
+		return filter.Result{Verdict: filter.Match}, nil
+	case addressee != "" && own:
+		return filter.Result{Verdict: filter.NoMatch}, nil
 	}
 	now := to.Spec.Selection()
 	if own {

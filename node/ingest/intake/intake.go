@@ -25,6 +25,8 @@ const (
 	FollowSpec Policy = iota
 	// KeepInvalid makes every invalid event poison. It is for senders that never repeat or correct a record.
 	KeepInvalid
+	// Unchecked takes every event as it is. It is for copies of events that a channel has accepted before.
+	Unchecked
 )
 
 // Violation describes why an event is invalid for its channel.
@@ -58,6 +60,9 @@ func (c *Checker) Forget(exists func(channelIndex uint64) bool) { c.schemas.forg
 //
 // The error is a *Violation (never with KeepInvalid), wraps ErrSchema, or means that ctx ended before the checks did.
 func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy Policy) (checked []event.Event, poison []bool, err error) {
+	if policy == Unchecked {
+		return events, nil, nil
+	}
 	schema, err := c.schemas.of(ch)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrSchema, err)

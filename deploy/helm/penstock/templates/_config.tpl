@@ -5,6 +5,9 @@ node:
   http: 0.0.0.0:7070
   raft: 0.0.0.0:7071
   gossip: 0.0.0.0:7072
+  {{- if (.Values.queues).enabled }}
+  sqs: 0.0.0.0:7075
+  {{- end }}
 cluster:
   seeds: {{ include "penstock.addresses" (list . 7072) | splitList "," | toJson }}
 wal:

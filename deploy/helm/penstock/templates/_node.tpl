@@ -28,6 +28,9 @@ penstock/config: |
 - {name: config, mountPath: /etc/penstock/config, readOnly: true}
 - {name: tls, mountPath: /etc/penstock/tls, readOnly: true}
 - {name: tokens, mountPath: /etc/penstock/tokens, readOnly: true}
+{{- if (.Values.queues).keys }}
+- {name: keys, mountPath: /etc/penstock/keys, readOnly: true}
+{{- end }}
 {{- if .Values.secrets.channels }}
 - {name: channels, mountPath: /etc/penstock/secrets, readOnly: true}
 {{- end }}
@@ -43,6 +46,10 @@ penstock/config: |
   secret:
     secretName: {{ .Values.secrets.tokens | quote }}
     items: [{key: tokens.yaml, path: tokens.yaml}]
+{{- with (.Values.queues).keys }}
+- name: keys
+  secret: {secretName: {{ quote . }}}
+{{- end }}
 {{- with .Values.secrets.channels }}
 - name: channels
   secret: {secretName: {{ quote . }}}

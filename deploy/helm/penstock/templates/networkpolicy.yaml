@@ -20,6 +20,9 @@ spec:
             matchLabels: {{- include "penstock.nodeLabels" . | nindent 14 }}
     - ports:
         - {port: 7070, protocol: TCP}
+        {{- if (.Values.queues).enabled }}
+        - {port: 7075, protocol: TCP}
+        {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:
         # The pods of helm test.

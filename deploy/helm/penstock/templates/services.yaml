@@ -11,6 +11,9 @@ spec:
   selector: {{- include "penstock.nodeLabels" . | nindent 4 }}
   ports:
     - {name: https, port: 7070, targetPort: https}
+    {{- if (.Values.queues).enabled }}
+    - {name: sqs, port: 7075, targetPort: sqs}
+    {{- end }}
 ---
 # Gives each pod its DNS name. Nodes must find each other before they can become ready.
 apiVersion: v1

@@ -71,6 +71,9 @@ spec:
             {{- include "penstock.env" . | nindent 12 }}
           ports:
             - {name: https, containerPort: 7070}
+            {{- if (.Values.queues).enabled }}
+            - {name: sqs, containerPort: 7075}
+            {{- end }}
             - {name: raft, containerPort: 7071}
             - {name: gossip, containerPort: 7072}
             - {name: gossip-udp, containerPort: 7072, protocol: UDP}

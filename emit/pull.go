@@ -1,0 +1,272 @@
+package emit
+
+import (
+	"container/heap"
+	"container/list"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"penstock/event"
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
+	"penstock/internal/mutant"
+)
+
+// pull is the starter of a queue. It sends nothing: an attempt begins when a worker receives an event (pullserve.go).
+//
+// A lease is a failed attempt that is committed in advance, with the lease's length as its wait. So a leased event needs
+// no goroutine and no payload, stays at the head of its lane, and reaches the next Run as a Prior.
+//
+//	blocked ──> ready ──receive──> leased ──acknowledge──> acknowledged
+//	             ^ ^                 │ the lease ends
+//	             │ └─ attempts left ─┴──> spent ──> dead letter, redrive or lost (pullspent.go)
+//	             └──── operator ──── parked <─┘
+//
+// Invariant: a worker gets its answer only after the commit, and a lease does not end before that.
+type pull struct {
+	*runner
+	messages map[uint64]*message // by sequence number
+	counts   [messageStates]int
+
+	// The ready messages. The two lists take turns, so that neither failing events nor a backlog starve the other.
+	fresh, returned list.List
+	freshIsNext     bool
+	leases          leaseHeap
+	toGiveUp        fifo[*message]
+	giveUpAt        time.Time // not before
+
+	calls    []*call                  // wait for the reader
+	watchers map[string]chan struct{} // by node
+	pace     *rate.Limiter
+	rows     int // leases that may begin before QueueDeps.MayLease is asked again
+
+	often                map[uint64]*message // received OftenReceived times or more
+	lastReceive, lastAck time.Time
+	trouble              *delivery.Attempt // why spent events cannot leave
+	gaugesAt             time.Time
+}
+
+// message is a batch of a queue, which is always one event.
+type message struct {
+	*batchState
+	position event.Position
+	state    messageState
+	since    time.Time     // when it became ready, by the cluster's clock
+	listed   *list.Element // while it is ready
+
+	// These describe its latest lease.
+	received    time.Time
+	reason      string
+	length      time.Duration
+	ends        time.Time // local clock
+	uncommitted int       // changes
+	index       int       // in leases, or -1
+}
+
+type messageState uint8
+
+const (
+	blocked messageState = iota // by an earlier event of its key
+	ready
+	leased
+	acknowledged // but not committed yet
+	spent        // its attempts are used up, and it is on its way out
+	parked
+	messageStates
+)
+
+const (
+	// readyAhead fresh events keep a few dozen receives from waiting for the reader. Of large ones, readyBytes do.
+	readyAhead = 256
+	readyBytes = 4 << 20
+	// paceBurst is the part of the emitter's rate that workers may take at once.
+	paceBurst = 100 * time.Millisecond
+)
+
+func newPull(r *runner) *pull {
+	every := r.cfg.Emitter.Rate.Interval()
+	return &pull{
+		runner: r, messages: map[uint64]*message{}, often: map[uint64]*message{}, watchers: map[string]chan struct{}{},
+		pace: rate.NewLimiter(rate.Every(every), max(1, int(paceBurst/max(every, 1)))),
+	}
+}
+
+// A long run of blocked events is passed only for a worker who would otherwise get nothing.
+func (p *pull) wantsMore() bool {
+	if slices.ContainsFunc(p.calls, p.unread) {
+		return true
+	}
+	if n := p.fresh.Len(); n >= readyAhead || n >= MaxReceive && p.memory.loaded >= readyBytes {
+		return false
+	}
+	return p.counts[blocked] < ownRoom/2 || p.counts[ready] == 0 && len(p.calls)+len(p.watchers) > 0
+}
+
+func (p *pull) enter(bs *batchState, prior Prior) {
+	m := &message{batchState: bs, position: bs.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
+	bs.attempts, bs.firstFailed, bs.lastFailed = prior.Attempts, prior.FirstFailed, prior.LastFailed
+	p.messages[bs.first] = m
+	p.counts[blocked]++
+	p.lanes.enter(bs)
+	p.noteIfOften(m)
+	p.memory.shed(bs)
+	switch {
+	case prior.Class == delivery.ClassLease:
+		p.resumeLease(m, prior)
+	case prior.Attempts > 0 && prior.Class == delivery.ClassNone && bs.blocked == 0: // see unpark
+		p.makeReady(m)
+	case prior.Attempts > 0 && !p.usedUp(m) && bs.blocked == 0: // it was parked, and max_attempts has risen
+		p.unpark(m)
+	default:
+		p.offer(m)
+	}
+	if bs.attempts == 0 && bs.due.IsZero() { // it has been ready since before it was read
+		m.since = time.Unix(0, bs.accepted)
+	}
+}
+
+func (p *pull) resumeLease(m *message, prior Prior) {
+	p.memory.unload(m.batchState)
+	p.setState(m, leased)
+	left := prior.RetryAfter - max(0, p.cfg.Now().Sub(prior.LastFailed))
+	if mutant.On(mutant.LeasesForgotten) {
+		left = 0
+	}
+	m.ends = time.Now().Add(left)
+	heap.Push(&p.leases, m)
+}
+
+func (p *pull) start(now time.Time) {
+	p.wakeAt = time.Time{}
+	p.takeScheduled()
+	for len(p.leases) > 0 && !p.leases[0].ends.After(now) {
+		p.endLease(p.leases[0])
+	}
+	p.giveUp(now)
+	p.serve(now)
+	p.startReads(now) // serve has made room
+	if len(p.leases) > 0 {
+		p.wakeBy(p.leases[0].ends)
+	}
+	if p.gaugesAt != p.lagAt && p.cfg.Pending != nil { // with the runner's own gauges
+		p.gaugesAt = p.lagAt
+		p.meter.queue(p.queueStatus(), p.cfg.Pending())
+	}
+}
+
+func (p *pull) wakeBy(at time.Time) {
+	if p.wakeAt.IsZero() || at.Before(p.wakeAt) {
+		p.wakeAt = at
+	}
+}
+
+// takeScheduled takes the batches that their lane has freed, and the parked ones that an operator wants tried again.
+func (p *pull) takeScheduled() {
+	for _, q := range [...]*fifo[*batchState]{&p.sched.first, &p.sched.again, &p.requested} {
+		for q.len() > 0 {
+			switch m := p.messages[q.pop().first]; {
+			case m == nil:
+			case m.state == blocked:
+				p.offer(m)
+			case m.state == parked:
+				p.unpark(m)
+			}
+		}
+	}
+}
+
+func (p *pull) endLease(m *message) {
+	m.reason = delivery.LeaseEnded(m.reason)
+	p.memory.remember(m.batchState, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, foreign.Text{})
+	p.offer(m)
+}
+
+// offer decides what happens next to a message without a lease.
+func (p *pull) offer(m *message) {
+	switch {
+	case m.blocked > 0:
+		p.setState(m, blocked)
+	case p.usedUp(m):
+		p.setState(m, spent)
+		p.toGiveUp.push(m)
+	default:
+		p.makeReady(m)
+	}
+}
+
+func (p *pull) makeReady(m *message) {
+	p.setState(m, ready)
+	m.since, m.listed = p.cfg.Now(), p.listOf(m).PushBack(m)
+}
+
+func (p *pull) listOf(m *message) *list.List {
+	if m.attempts > 0 {
+		return &p.returned
+	}
+	return &p.fresh
+}
+
+// setState takes m out of the list or the heap of its old state.
+func (p *pull) setState(m *message, to messageState) {
+	if m.listed != nil {
+		p.listOf(m).Remove(m.listed)
+		m.listed = nil
+	}
+	if m.index >= 0 {
+		heap.Remove(&p.leases, m.index)
+	}
+	p.counts[m.state]--
+	p.counts[to]++
+	m.state = to
+}
+
+func (p *pull) forget(bs *batchState) {
+	if m := p.messages[bs.first]; m != nil { // poison never becomes a message
+		p.setState(m, acknowledged)
+		p.counts[acknowledged]--
+		delete(p.messages, bs.first)
+		delete(p.often, bs.first)
+	}
+}
+
+func (p *pull) deferred() int { return p.counts[leased] + p.returned.Len() + p.counts[parked] }
+
+// conclude queues a final outcome that needs no payload.
+func (p *pull) conclude(m *message, kind delivery.Kind, reason string) {
+	out := m.newOutcome(p.cfg.Now())
+	out.Reason = reason
+	p.memory.load(m.batchState, []Delivery{{Seq: m.first, Position: m.position, Accepted: m.accepted}})
+	p.resolve(m.batchState, kind, out)
+}
+
+// note queues an outcome that leaves m pending. It takes the range, the attempts and the time from m.
+func (p *pull) note(m *message, out Outcome) {
+	own := m.newOutcome(p.cfg.Now())
+	out.First, out.Last, out.Attempts, out.At = own.First, own.Last, own.Attempts, own.At
+	m.lastFailed = out.At
+	p.outbox.note(m.batchState, delivery.Failed, out)
+}
+
+// leaseHeap orders messages by the end of their lease.
+type leaseHeap []*message
+
+func (h leaseHeap) Len() int           { return len(h) }
+func (h leaseHeap) Less(i, j int) bool { return h[i].ends.Before(h[j].ends) }
+func (h leaseHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *leaseHeap) Push(x any) {
+	m := x.(*message)
+	m.index, *h = len(*h), append(*h, m)
+}
+
+func (h *leaseHeap) Pop() any {
+	n := len(*h) - 1
+	m := (*h)[n]
+	(*h)[n], m.index, *h = nil, -1, (*h)[:n]
+	return m
+}

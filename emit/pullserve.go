@@ -1,0 +1,193 @@
+package emit
+
+import (
+	"container/heap"
+	"context"
+	"slices"
+	"time"
+
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// call is a worker's request inside the loop. It may have to wait for the reader.
+type call struct {
+	ctx   context.Context
+	began time.Time
+	about []Settlement
+	// try answers the request now or after a commit, or returns false to be called again.
+	try    func(p *pull, c *call, now time.Time) bool
+	answer chan error // gets one value
+}
+
+const (
+	// catchUpFor is how long an empty receive and a count wait for the reader. A receive that has something waits fillFor.
+	catchUpFor = time.Second
+	fillFor    = 5 * time.Millisecond
+	// receiveBytes limits the events of one receive, except the first.
+	receiveBytes = 1 << 20
+	// rowStep is the number of leases for which one answer of QueueDeps.MayLease holds.
+	rowStep = 64
+)
+
+// serve answers the calls that need not wait any longer, and then wakes the nodes that wait for an event.
+func (p *pull) serve(now time.Time) {
+	p.calls = slices.DeleteFunc(p.calls, func(c *call) bool {
+		if c.ctx.Err() != nil || p.leaseLost || p.stop.stopping {
+			c.answer <- ErrNotServing
+			return true
+		}
+		return !p.unread(c) && c.try(p, c, now)
+	})
+	if len(p.calls) > 0 { // nothing signals that the filter has dropped the unread events
+		p.wakeBy(now.Add(fillFor))
+	}
+	if len(p.watchers) > 0 && (p.stop.stopping || p.offers(now)) {
+		for node, wake := range p.watchers {
+			close(wake)
+			delete(p.watchers, node)
+		}
+	}
+}
+
+// unread reports whether a call is about an event that an earlier Run has leased, and this one has yet to read.
+func (p *pull) unread(c *call) bool {
+	return slices.ContainsFunc(c.about, func(s Settlement) bool {
+		return s.Seq > p.reader.after && (p.cfg.Resolved == nil || !p.cfg.Resolved(s.Seq, s.Seq))
+	})
+}
+
+// offers reports whether a receive would get an event now.
+func (p *pull) offers(now time.Time) bool {
+	if p.counts[ready] == 0 || p.cfg.Paused || p.letters.held || p.leaseLost {
+		return false
+	}
+	if p.cfg.Emitter.Rate.IsZero() {
+		return true
+	}
+	lacking := 1 - p.pace.TokensAt(now)
+	if lacking > 0 {
+		p.wakeBy(now.Add(time.Duration(lacking*float64(p.cfg.Emitter.Rate.Interval())) + time.Microsecond))
+	}
+	return lacking <= 0
+}
+
+// catchingUp reports whether the reader is about to bring further events.
+func (p *pull) catchingUp() bool {
+	return p.spill.reading || p.reader.busy && p.deps.Queue.PendingAfter(p.reader.after)
+}
+
+// awaitsReader reports whether a receive should wait. Clients send and then receive at once, and expect their event.
+func (p *pull) awaitsReader(q Receive, waited time.Duration) bool {
+	have := p.counts[ready]
+	return have < q.Most && (waited < fillFor || have == 0 && waited < catchUpFor) && p.catchingUp()
+}
+
+// receive queues the leases for one worker.
+func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
+	if q.AllOrNone && p.counts[ready] < q.Most {
+		return nil, nil
+	}
+	full, bytes, reason := p.counts[ready] == 0 && p.loan.refused, 0, oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
+	for len(got) < q.Most && p.offers(now) {
+		m := p.nextReady()
+		if full = m == nil; full {
+			break
+		}
+		if bytes += m.bytes; bytes > receiveBytes && len(got) > 0 {
+			break
+		}
+		p.pace.AllowN(now, 1)
+		got = append(got, p.lease(m, q.Lease, reason))
+	}
+	if len(got) == 0 && full {
+		return nil, ErrTooManyLeases
+	}
+	p.meter.leased(len(got))
+	return got, nil
+}
+
+// nextReady returns nil if the only ready events would each need another row in the replicated state, and there is none.
+func (p *pull) nextReady() *message {
+	if p.fresh.Len() > 0 && (p.freshIsNext || p.returned.Len() == 0) {
+		if p.rows == 0 && p.deps.Queue.MayLease() {
+			p.rows = rowStep
+		}
+		if p.rows > 0 {
+			return p.fresh.Front().Value.(*message)
+		}
+	}
+	if p.returned.Len() == 0 {
+		return nil
+	}
+	return p.returned.Front().Value.(*message)
+}
+
+// lease begins an attempt. The result has no event if its payload is not in memory.
+func (p *pull) lease(m *message, length time.Duration, reason string) Received {
+	p.setState(m, leased)
+	m.attempts++
+	m.unreported++
+	p.setLease(m, length, reason)
+	m.received, p.lastReceive, p.freshIsNext = m.lastFailed, m.lastFailed, m.attempts > 1
+	if m.attempts == 1 {
+		m.firstFailed = m.received
+		p.rows--
+	}
+	p.noteIfOften(m)
+	got := Received{Receipt: Receipt{m.first, m.attempts}, Position: m.position, Accepted: m.accepted, First: m.firstFailed.UnixNano()}
+	if m.deliveries != nil {
+		got.Event = &m.deliveries[0].Event
+	}
+	p.memory.unload(m.batchState)
+	return got
+}
+
+// setLease queues a lease or its new length. The length counts from the commit, so that a slow commit does not use it
+// up. The next Run counts from the outcome's time, which is never before the worker's call.
+func (p *pull) setLease(m *message, length time.Duration, reason string) {
+	m.length, m.reason = length, reason
+	p.note(m, Outcome{Class: delivery.ClassLease, Reason: reason, RetryAfter: length})
+	m.uncommitted++
+	p.outbox.afterCommit(func() {
+		if m.uncommitted--; m.uncommitted == 0 && m.state == leased {
+			m.ends = time.Now().Add(m.length)
+			heap.Push(&p.leases, m)
+		}
+	})
+}
+
+// settle queues what a worker has decided about one event.
+//
+// Without order, a late acknowledgement still counts, because the work is done. With order it would free the key while
+// another worker has the event. No handle may ever change the lease of a later receive.
+func (p *pull) settle(s Settlement, worker string) Settled {
+	m := p.messages[s.Seq]
+	if m == nil || m.state == acknowledged {
+		return NotPending
+	}
+	latest := m.attempts == s.Attempt
+	holds := latest && m.state == leased
+	forgiven := p.cfg.Order == spec.OrderNone && (m.state == ready || m.state == leased)
+	switch {
+	case s.Acknowledge && (holds || forgiven):
+		p.setState(m, acknowledged)
+		p.conclude(m, delivery.Delivered, "to "+worker)
+		p.lastAck = p.cfg.Now()
+	case s.Acknowledge:
+		return LeaseOver
+	case s.Lease == 0 && !holds: // it is back already
+	case holds || latest && forgiven:
+		if !holds {
+			p.memory.forgetLatest(m.batchState) // the lease has not run out after all
+		}
+		p.setState(m, leased)
+		p.setLease(m, s.Lease, delivery.LeaseChanged(m.reason, s.Lease))
+	default:
+		return LeaseOver
+	}
+	return Done
+}
+
+// confirm answers a call once its outcomes are committed (P10).
+func (p *pull) confirm(c *call) { p.outbox.afterCommit(func() { c.answer <- nil }) }

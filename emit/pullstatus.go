@@ -1,0 +1,63 @@
+package emit
+
+import (
+	"container/list"
+	"time"
+
+	"penstock/event"
+)
+
+// OftenReceived is the number of receives from which an event probably fails for good.
+const OftenReceived = 100
+
+// QueueStatus is the owner's knowledge of a queue. It covers only the events that the owner has read.
+type QueueStatus struct {
+	Leased  int `json:"leased,omitempty"`
+	Delayed int `json:"delayed,omitempty"`
+	// ReadyFor is the longest time for which an event has been ready for a worker.
+	ReadyFor    time.Duration `json:"ready_for,omitempty"`
+	LastReceive time.Time     `json:"last_receive,omitzero"`
+	// Often counts the events with OftenReceived receives or more, and Example is the oldest of them.
+	Often   int            `json:"often,omitempty"`
+	Example event.Position `json:"example,omitzero"`
+}
+
+// Divide returns three counts whose sum is pending. Events that the owner has not read count as waiting.
+func (s *QueueStatus) Divide(pending uint64) (waiting, leased, delayed uint64) {
+	leased = min(uint64(s.Leased), pending)
+	delayed = min(uint64(s.Delayed), pending-leased)
+	return pending - leased - delayed, leased, delayed
+}
+
+func (p *pull) queueStatus() *QueueStatus {
+	now := p.cfg.Now()
+	s := &QueueStatus{
+		Leased: p.counts[leased] + p.counts[acknowledged], Delayed: len(p.delays.heap) - p.delays.heap.overdue(0, now.UnixNano()),
+		LastReceive: p.lastReceive, Often: len(p.often),
+	}
+	for _, first := range [...]*list.Element{p.fresh.Front(), p.returned.Front()} {
+		if first != nil {
+			s.ReadyFor = max(s.ReadyFor, now.Sub(first.Value.(*message).since))
+		}
+	}
+	for _, m := range p.often {
+		if s.Example.IsZero() || m.position.Compare(s.Example) < 0 {
+			s.Example = m.position
+		}
+	}
+	return s
+}
+
+func (p *pull) noteIfOften(m *message) {
+	if m.attempts >= OftenReceived {
+		p.often[m.first] = m
+	}
+}
+
+// A lease that ends is no failure of the emitter. Only a redrive can fail.
+func (p *pull) describe(s *Status, _ time.Time) {
+	s.Queue, s.LastSuccess, s.InFlight = p.queueStatus(), p.lastAck, p.counts[leased]
+	if p.trouble != nil {
+		s.LastFailure, s.Retrying = p.trouble, p.counts[spent]
+	}
+}

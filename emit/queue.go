@@ -1,0 +1,204 @@
+package emit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"penstock/event"
+	"penstock/internal/mutant"
+)
+
+// QueueDeps are the further dependencies of a queue's Run. They must be safe for concurrent use.
+type QueueDeps interface {
+	// Load reads one pending event as a batch.
+	Load(seq uint64, at event.Position) (Batch, error)
+	// PendingAfter reports whether a delivery above seq is pending.
+	PendingAfter(seq uint64) bool
+	// MayLease reports whether the replicated state has room for the leases of further events.
+	MayLease() bool
+	// Redrive commits a copy of the event to the queue that queue.redrive names. A repeat adds no second copy.
+	Redrive(ctx context.Context, b *Batch) error
+}
+
+var (
+	// ErrNotServing means that this Run gives no answer. The request may have taken effect, and may be repeated.
+	ErrNotServing = errors.New("the queue is not served on this node now")
+	// ErrTooManyLeases means that the queue can lease no further event until workers acknowledge some.
+	ErrTooManyLeases = errors.New("the queue has its share of the room for leased and delayed events")
+	// ErrNoQueue means that a queue does not exist, or takes no new events.
+	ErrNoQueue = errors.New("no such queue")
+)
+
+// MaxReceive is the most events in one receive.
+const MaxReceive = 10
+
+// Receive asks a queue for 1 to MaxReceive events.
+type Receive struct {
+	Worker string        `json:"worker"`
+	Most   int           `json:"most"`
+	Lease  time.Duration `json:"lease"`
+	// AllOrNone leases nothing unless Most events are ready.
+	AllOrNone bool `json:"-"`
+}
+
+// Receipt names one receive of an event. Attempt counts from 1.
+type Receipt struct {
+	Seq     uint64 `json:"seq"`
+	Attempt uint32 `json:"attempt"`
+}
+
+// Received is a leased event.
+type Received struct {
+	Receipt
+	Position        event.Position
+	Accepted, First int64 // the cluster's time of the commit and of the first receive, in Unix nanoseconds
+	Event           *event.Event
+}
+
+// Settlement acknowledges a received event, or else sets the rest of its lease. A rest of 0 gives the event back.
+type Settlement struct {
+	Receipt
+	Acknowledge bool          `json:"ack,omitempty"`
+	Lease       time.Duration `json:"lease,omitempty"`
+}
+
+// Settled is the result of a Settlement. The numbers travel between nodes.
+type Settled uint8
+
+// The results.
+const (
+	Done       Settled = 1 // it is committed
+	LeaseOver  Settled = 2 // it came too late, and nothing has changed
+	NotPending Settled = 3 // the Run does not have the event; the replicated state says what became of it
+)
+
+// Receive leases ready events, and returns once their leases are committed. It does not wait for new events.
+func (c *Control) Receive(ctx context.Context, q Receive) ([]Received, error) {
+	var got []Received
+	var deps QueueDeps
+	err := c.ask(ctx, nil, func(p *pull, c *call, now time.Time) bool {
+		if p.awaitsReader(q, now.Sub(c.began)) {
+			return false
+		}
+		var err error
+		deps = p.deps.Queue
+		if got, err = p.receive(q, now); len(got) > 0 {
+			p.confirm(c)
+		} else {
+			c.answer <- err
+		}
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	return withEvents(got, deps)
+}
+
+// withEvents reads the payloads that were not in memory. An unreadable event does not keep the others from the worker.
+func withEvents(leases []Received, deps QueueDeps) (got []Received, failure error) {
+	for _, l := range leases {
+		if l.Event == nil {
+			b, err := deps.Load(l.Seq, l.Position)
+			if err != nil {
+				failure = fmt.Errorf("read the leased event at %s: %w", l.Position, err)
+				continue
+			}
+			l.Event = &b.Deliveries[0].Event
+		}
+		got = append(got, l)
+	}
+	if len(got) > 0 {
+		return got, nil
+	}
+	return nil, failure
+}
+
+// Settle returns one result for each settlement, once all are committed. The receipts must be genuine.
+func (c *Control) Settle(ctx context.Context, worker string, all []Settlement) ([]Settled, error) {
+	results := make([]Settled, len(all))
+	err := c.ask(ctx, all, func(p *pull, c *call, _ time.Time) bool {
+		for i, s := range all {
+			results[i] = p.settle(s, worker)
+		}
+		if mutant.On(mutant.AckBeforeCommit) && all[0].Acknowledge {
+			c.answer <- nil
+		} else {
+			p.confirm(c)
+		}
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// Count describes a queue, after the Run has had a moment to read the latest events.
+func (c *Control) Count(ctx context.Context) (*QueueStatus, error) {
+	var s *QueueStatus
+	err := c.ask(ctx, nil, func(p *pull, c *call, now time.Time) bool {
+		if now.Sub(c.began) < catchUpFor && p.catchingUp() {
+			return false
+		}
+		s = p.queueStatus()
+		c.answer <- nil
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// AwaitReady reports whether a receive may be worth trying before ctx ends. It leases nothing. Each node has one such
+// wait, so a further one ends the previous.
+func (c *Control) AwaitReady(ctx context.Context, node string) bool {
+	wake := make(chan struct{})
+	err := c.ask(ctx, nil, func(p *pull, c *call, _ time.Time) bool {
+		if previous := p.watchers[node]; previous != nil {
+			close(previous)
+		}
+		p.watchers[node] = wake
+		c.answer <- nil
+		return true
+	})
+	if err == nil {
+		select {
+		case <-wake:
+		case <-c.ended:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// ask runs try in the loop, once the Run has read the events of the settlements. After an error the loop may still be
+// running try.
+func (c *Control) ask(ctx context.Context, about []Settlement, try func(*pull, *call, time.Time) bool) error {
+	asked := &call{ctx: ctx, began: time.Now(), about: about, try: try, answer: make(chan error, 1)}
+	err := c.call(ctx, func(r *runner) {
+		if p, ok := r.starter.(*pull); ok {
+			p.calls = append(p.calls, asked)
+		} else {
+			asked.answer <- ErrNotServing // the emitter has only just become a queue
+		}
+	})
+	if err != nil {
+		return ErrNotServing
+	}
+	select {
+	case err := <-asked.answer:
+		return err
+	case <-c.ended:
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-asked.answer: // a Run ends right after its last answer
+		return err
+	default:
+		return ErrNotServing
+	}
+}

@@ -1,0 +1,108 @@
+package fsm
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// A queue needs no state of its own, because a lease is the retry state of its event (DESIGN 4.27).
+
+// setSpec gives an emitter its spec, and keeps the index of queues up to date.
+func (s *state) setSpec(e *emitter, want *spec.Emitter) {
+	s.unlistQueue(e)
+	if e.spec = *want; want.Queue != nil {
+		s.queues[want.Queue.Name] = e
+	}
+}
+
+func (s *state) unlistQueue(e *emitter) {
+	if q := e.spec.Queue; q != nil && s.queues[q.Name] == e { // another emitter of the channel may have taken the name
+		delete(s.queues, q.Name)
+	}
+}
+
+// queueConflict returns the reason why a channel cannot have the queues of want, or "". An emitter with pending
+// deliveries cannot become a queue or stop being one, because batches of several events and leases do not convert.
+func (s *state) queueConflict(want *spec.Channel) string {
+	c := s.names[want.Name]
+	for _, w := range want.Emitters {
+		if w.Queue != nil {
+			if other := s.queues[w.Queue.Name]; other != nil && other.ch != c {
+				return fmt.Sprintf("channel %s already has a queue with the name %s", other.ch.spec.Name, w.Queue.Name)
+			}
+		}
+		if c == nil {
+			continue
+		}
+		if e := c.emitterNamed(w.Name); e != nil && (e.spec.Queue == nil) != (w.Queue == nil) && e.pending() > 0 {
+			return fmt.Sprintf("emitter %s has %d pending deliveries, so its kind cannot change from %s to %s; drain it, and add one with another name",
+				e.name, e.pending(), e.spec.Kind, w.Kind)
+		}
+	}
+	return ""
+}
+
+// QueueConflict returns the reason why a spec would be refused for its queues, or "".
+func (m *Machine) QueueConflict(want *spec.Channel) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.queueConflict(want)
+}
+
+// purge starts a new epoch, so that no lease on a discarded event can be committed afterwards. The result's message is
+// the number of discarded events.
+func (s *state) purge(p command.Purge) command.PlainResult {
+	e := s.emitter(p.EmitterRef)
+	switch {
+	case e == nil || e.spec.Queue == nil:
+		return command.PlainResult{Status: command.NoSuchEmitter}
+	case p.Last > e.cut:
+		return command.PlainResult{Status: command.Malformed}
+	case p.Last <= e.low:
+		return command.PlainResult{Status: command.OK, Message: "0"}
+	}
+	if r := &e.routing; e.routes() {
+		r.decided = max(r.decided, p.Last)
+		r.old = slices.DeleteFunc(r.old, func(o oldSelection) bool { return o.last <= p.Last })
+		s.mark(e.rowRouting())
+	}
+	low, all := e.low, []command.Outcome{{First: e.low + 1, Last: p.Last}}
+	n := s.resolveRange(e, &all[0], nil)
+	e.discarded += n
+	s.releaseResolved(e, low, all)
+	s.endClaims(e, "the queue was purged")
+	e.edit(&s.tracker).epoch++
+	return command.PlainResult{Status: command.OK, Message: strconv.FormatUint(n, 10)}
+}
+
+// Queue finds a queue by its name.
+func (m *Machine) Queue(name string) (EmitterInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.queues[name]
+	if e == nil {
+		return EmitterInfo{}, false
+	}
+	return e.info(), true
+}
+
+// PendingAfter reports whether an emitter has a pending delivery above seq. It may still wait for the filter.
+func (m *Machine) PendingAfter(ref delivery.EmitterRef, seq uint64) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	return e != nil && e.nextUnresolved(seq+1, e.ch.seq) <= e.ch.seq
+}
+
+// QueueNames returns the names of all queues, in any order.
+func (m *Machine) QueueNames() []string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Keys(m.mu.queues))
+}

@@ -1,0 +1,82 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+func withQueue(t *testing.T, e spec.Emitter) (*harness, EmitterInfo) {
+	r := newHarness(t)
+	r.apply(command.Feature{Level: LevelQueues})
+	require.Equal(t, command.OK, r.put(channelOf("c", e)).Status)
+	r.send("c", "1", "2", "3", "4", "5")
+	return r, r.own(r.emitter("c", 0))
+}
+
+func TestAPurgeDiscardsLeasesAndFencesTheirOwner(t *testing.T) {
+	r, e := withQueue(t, spec.NewQueue("e", "Q"))
+	lease := command.Outcome{First: 1, Last: 1, Kind: delivery.Failed, Class: delivery.ClassLease, Attempts: 1, At: 1, Wait: command.Wait{RetryAfter: 9}}
+	for _, o := range []command.Outcome{lease, {First: 2, Last: 2, Kind: delivery.Moved}, {First: 3, Last: 3, Kind: delivery.Filtered}} {
+		require.Equal(t, command.OK, r.report(e, o))
+		require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
+	}
+	require.Equal(t, command.Malformed, r.plain(command.Purge{EmitterRef: e.EmitterRef, Last: 6}))
+	require.Equal(t, command.OK, r.plain(command.Purge{EmitterRef: e.EmitterRef, Last: 4}))
+	require.Equal(t, command.StaleEpoch, r.report(e, lease))
+	again := r.reopen()
+	require.Equal(t, dumpOf(t, r.m), dumpOf(t, again))
+	_, leased := again.Retry(e.EmitterRef, 1)
+	require.False(t, leased)
+	b, _ := again.LedgerOf("c")
+	row := b.Rows[0]
+	require.Equal(t, []uint64{1, 1, 1, 2, 1}, []uint64{row.Delivered, row.Moved, row.Filtered, row.Discarded, row.Pending})
+}
+
+func TestAPurgeAlsoTakesTheEventsThatWaitForTheFilter(t *testing.T) {
+	q := spec.NewQueue("e", "Q")
+	q.Filter = "old"
+	r, e := withQueue(t, q)
+	q.Filter = "new"
+	r.put(channelOf("c", q))
+	r.send("c", "6")
+	r.reopen()
+	r.plain(command.Purge{EmitterRef: e.EmitterRef, Last: 5})
+	next := r.reopen().Undecided("n1")[0]
+	require.Equal(t, []any{uint64(6), uint64(6), "new"}, []any{next.First, next.Last, next.Selection.Filter})
+}
+
+func TestTheNameOfAQueueIsUniqueInTheCluster(t *testing.T) {
+	r, _ := withQueue(t, spec.NewQueue("e", "Q"))
+	other := channelOf("d", spec.NewQueue("e", "Q"))
+	require.Contains(t, r.put(other).Message, "already has a queue")
+	require.Contains(t, r.put(channelOf("c", fileEmitter("e", 1, 0, 0))).Message, "kind cannot change")
+	r.put(channelOf("c", spec.NewQueue("f", "Q"), spec.NewQueue("e", "R")))
+	for _, m := range []*Machine{r.m, r.reopen()} {
+		q, _ := m.Queue("Q")
+		require.Equal(t, "f", q.Emitter)
+	}
+	r.apply(command.ChannelDelete{Name: "c", Discard: true})
+	require.Empty(t, r.m.QueueNames())
+	create := command.ChannelPut{Spec: other.Canonical(), IfVersion: command.IfAbsent}
+	require.Equal(t, command.OK, r.putWith(create).Status)
+	require.Equal(t, command.VersionMismatch, r.putWith(create).Status)
+}
+
+func TestARestoredClusterGivesNewMessageIDsOnlyToNewEvents(t *testing.T) {
+	r := newHarness(t)
+	r.apply(command.Tick{})
+	old, next := event.Position{Index: 1, Ordinal: 7}, event.Position{Index: 99}
+	oldID, nextID := r.m.MessageID(old), r.m.MessageID(next)
+	r.m.Fork([16]byte{0xAB})
+	at, ok := r.m.PositionOfMessage(oldID)
+	require.True(t, ok && at == old)
+	_, ok = r.m.PositionOfMessage(nextID)
+	require.False(t, ok)
+	require.Equal(t, "00000000-0063-8000-80ab-000000000000", r.m.MessageID(next))
+}

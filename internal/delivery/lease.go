@@ -1,0 +1,36 @@
+package delivery
+
+import (
+	"strings"
+	"time"
+)
+
+// The reason of an outcome with ClassLease tells the story of the latest receive: "received by NAME; STATE". Only people
+// rely on these words.
+const (
+	leaseSeparator = "; "
+	givenBack      = "given back"
+)
+
+// LeaseBegun returns the reason of a receive.
+func LeaseBegun(worker string, length time.Duration) string {
+	return "received by " + worker + leaseSeparator + "leased for " + length.String()
+}
+
+// LeaseChanged returns the reason after a worker has set the rest of its lease. SQS has one call for extending a lease
+// and for giving an event back with a delay, so the words cannot tell them apart.
+func LeaseChanged(reason string, length time.Duration) string {
+	received := reason[:max(0, strings.LastIndex(reason, leaseSeparator))] + leaseSeparator
+	if length == 0 {
+		return received + givenBack
+	}
+	return received + "extended or given back for " + length.String()
+}
+
+// LeaseEnded returns the reason once the lease is over without an acknowledgement.
+func LeaseEnded(reason string) string {
+	if strings.HasSuffix(reason, givenBack) {
+		return reason
+	}
+	return reason + ", and the lease ran out"
+}

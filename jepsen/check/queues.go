@@ -1,0 +1,142 @@
+package check
+
+import (
+	"math"
+	"net/http"
+	"strings"
+
+	"penstock/jepsen/history"
+)
+
+// queued is what the workers know of one message in one queue. Times are those of the history.
+type queued struct {
+	leases              map[int]*lease // by the count of receives
+	ackBegun, ackedAt   int64          // the earliest of each; math.MaxInt64 without one
+	firstGot, lastAsked int64          // of the receives that returned it
+}
+
+// lease is one receive.
+type lease struct {
+	got  int64
+	ends int64 // certainly not before
+}
+
+type queuedKey struct{ queue, body string }
+
+// queueCheck holds the state of checkQueues.
+type queueCheck struct {
+	*Result
+	messages map[queuedKey]*queued
+	ids      map[string]string // by body
+	acked    map[string]bool   // by body: a worker may have acknowledged it, in any queue
+}
+
+// checkQueues verifies P10 to P13, and the order of keys.
+func checkQueues(in Input, f *facts) *Result {
+	c := queueCheck{newResult("queues"), map[queuedKey]*queued{}, map[string]string{}, map[string]bool{}}
+	var sent []*history.Op
+	asked := false
+	for i := range in.Ops { // a client's operations are in order
+		op := &in.Ops[i]
+		call := f.pairs[opKey{op.Client, op.Seq}].invoke
+		switch asked = asked || op.F == history.Enqueue; {
+		case op.Type == history.Invoke && op.F == history.Acknowledge:
+			m := c.message(op, op.Seen[0])
+			m.ackBegun = min(m.ackBegun, op.T)
+		case op.Type == history.Invoke || call == nil:
+		case op.F == history.Enqueue && op.Type == history.OK:
+			sent = append(sent, op)
+		case op.F == history.Receive && op.Type == history.OK:
+			c.received(call, op)
+		case op.F == history.Acknowledge, op.F == history.ChangeLease:
+			c.settled(call, op)
+		}
+	}
+	for key, m := range c.messages {
+		c.exclusive(key, m)
+	}
+	c.complete(sent, f.holes)
+	return c.compared(int(c.Numbers["acknowledged"]), !asked, "the workload has no queue")
+}
+
+func (c queueCheck) message(op *history.Op, s history.Seen) *queued {
+	key := queuedKey{op.Channel, s.ID}
+	if c.messages[key] == nil {
+		c.messages[key] = &queued{leases: map[int]*lease{}, ackBegun: math.MaxInt64, ackedAt: math.MaxInt64, firstGot: math.MaxInt64}
+	}
+	if id, known := c.ids[s.ID]; known && id != s.Position {
+		c.fail("%q has the message ids %s and %s", s.ID, id, s.Position)
+	}
+	c.ids[s.ID] = s.Position
+	return c.messages[key]
+}
+
+func endOf(call *history.Op) int64 { return call.T + int64(call.Lease-Tolerance(call.Lease)) }
+
+func (c queueCheck) received(call, answer *history.Op) {
+	for _, s := range answer.Seen {
+		m := c.message(call, s)
+		if m.leases[s.Receives] != nil {
+			c.fail("P10: %s gave out receive %d of %q twice, the second time at %v", call.Channel, s.Receives, s.ID, round(answer.T))
+		}
+		m.leases[s.Receives] = &lease{got: answer.T, ends: endOf(call)}
+		m.firstGot, m.lastAsked = min(m.firstGot, answer.T), max(m.lastAsked, call.T)
+		c.Numbers["receives"]++
+		if !strings.HasPrefix(s.ID, call.Channel) && s.Receives == 1 {
+			c.Numbers["moved"]++
+		}
+	}
+}
+
+func (c queueCheck) settled(call, answer *history.Op) {
+	s := call.Seen[0]
+	m, acknowledges := c.message(call, s), call.F == history.Acknowledge
+	l := m.leases[s.Receives]
+	switch {
+	case l == nil: // the history has a hole
+	case answer.Status == http.StatusBadRequest && answer.T < l.ends && (acknowledges || m.ackBegun > answer.T):
+		c.fail("P11: %s refused the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(answer.T), answer.Error)
+	case answer.Type == history.Fail:
+	case acknowledges:
+		if c.acked[s.ID] = true; answer.Type == history.OK {
+			m.ackedAt = min(m.ackedAt, answer.T)
+			c.Numbers["acknowledged"]++
+		}
+	case answer.Type == history.OK && call.Lease > 0:
+		l.ends = endOf(call)
+	default:
+		l.ends = min(l.ends, endOf(call))
+	}
+}
+
+func (c queueCheck) exclusive(key queuedKey, m *queued) {
+	if m.lastAsked > m.ackedAt {
+		c.fail("P13: %q was acknowledged at %v, and %s offered it after %v", key.body, round(m.ackedAt), key.queue, round(m.lastAsked))
+	}
+	for n, earlier := range m.leases {
+		for k, later := range m.leases {
+			if k > n && later.got < earlier.ends {
+				c.fail("P12: %q was leased until %v at least, and %s gave it out again at %v", key.body, round(earlier.ends), key.queue, round(later.got))
+			}
+		}
+	}
+}
+
+// complete verifies that each confirmed message was worked on, and in a FIFO queue only after the one before it.
+func (c queueCheck) complete(sent []*history.Op, holes bool) {
+	previous := map[string]*queued{} // by group
+	for _, op := range sent {
+		s := op.Seen[0]
+		m := c.message(op, s)
+		if !c.acked[s.ID] && !holes {
+			c.fail("P10: %q was confirmed at %v, but no worker could acknowledge it", s.ID, round(op.T))
+		}
+		if !strings.HasSuffix(op.Channel, ".fifo") || holes {
+			continue
+		}
+		if before := previous[s.Key]; before != nil && m.firstGot < max(before.ackBegun, before.lastAsked) {
+			c.fail("P12: a worker got %q at %v, before the previous message of the group %s was done", s.ID, round(m.firstGot), s.Key)
+		}
+		previous[s.Key] = m
+	}
+}

@@ -1,0 +1,48 @@
+package check
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/jepsen/history"
+)
+
+func TestTheCheckOfQueuesFindsEachBrokenPromise(t *testing.T) {
+	type step struct { // one each second; leases last ten
+		f, body  string
+		receives int
+		status   int
+	}
+	const ok = http.StatusOK
+	send, get := step{history.Enqueue, "a", 0, ok}, step{history.Receive, "a", 1, ok}
+	again, ack := step{history.Receive, "a", 2, ok}, step{history.Acknowledge, "a", 1, ok}
+	for want, steps := range map[string][]step{
+		"":                     {send, get, {history.ChangeLease, "a", 1, ok}, again, {history.Acknowledge, "a", 2, ok}},
+		"no worker could":      {send},
+		"twice":                {send, get, get, ack},
+		"refused the handle":   {send, get, {history.Acknowledge, "a", 1, http.StatusBadRequest}},
+		"gave it out again":    {send, get, again, ack},
+		"offered it after":     {send, get, ack, again},
+		"the previous message": {send, {history.Enqueue, "b", 0, ok}, get, {history.Receive, "b", 1, ok}, ack},
+	} {
+		var in Input
+		for i, s := range steps {
+			call := history.Op{T: int64(i) * 1e9, Type: history.Invoke, Seq: uint64(i), F: s.f, Channel: "q.fifo", Seen: []history.Seen{{ID: s.body, Receives: s.receives}}}
+			if s.f == history.Receive {
+				call.Lease = 10 * time.Second
+			}
+			answer := call
+			if answer.T, answer.Status, answer.Type = call.T+1, s.status, history.OK; s.status != ok {
+				answer.Type = history.Fail
+			}
+			in.Ops = append(in.Ops, call, answer)
+		}
+		r := checkQueues(in, gather(in.Ops))
+		require.Equal(t, want == "", r.Status == Pass, "%s: %v", want, r.Violations)
+		require.Contains(t, strings.Join(r.Violations, "\n"), want)
+	}
+}

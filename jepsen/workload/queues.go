@@ -1,0 +1,167 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"penstock/jepsen/client"
+	"penstock/jepsen/history"
+)
+
+// queueNames has the source of the redrive before its target. Each is also the name of a channel and of its emitter.
+var queueNames = []string{"queue-short", "queue-plain", "queue-keyed.fifo"}
+
+// emptiedWithin is the time in which the workers must finish after the last send.
+const emptiedWithin = 5 * time.Minute
+
+// QueueSpecs returns three queues: one that moves an event after two receives, the target of that, and one with order.
+func QueueSpecs(keep string) map[string]string {
+	specs := map[string]string{}
+	for i, q := range []struct {
+		order, redrive string
+		attempts       int
+	}{{"none", queueNames[1], 2}, {"none", "", 1000}, {"key", "", 1000}} {
+		specs[queueNames[i]] = fmt.Sprintf(`{"semantics":"at-least-once","order":%q,"dedup":{"window":"24h"},"retention":{"keep":%q},
+			"emitters":[{"name":%q,"kind":"queue","queue":{"redrive":%q},"retry":{"max_attempts":%d}}]}`, q.order, cmp.Or(keep, "1h"), queueNames[i], q.redrive, q.attempts)
+	}
+	return specs
+}
+
+// RunQueues runs a sender and three workers for each queue. The senders begin no request after stop, and repeat none
+// after last. It returns when the workers have emptied the queues. think is the mean time between two sends.
+func RunQueues(stop, last context.Context, env *Env, think time.Duration) error {
+	var senders, workers sync.WaitGroup
+	var histories []*recorder
+	work, endWork := context.WithCancel(context.Background())
+	defer endWork()
+	for _, name := range queueNames {
+		for i := range 4 {
+			rec, err := env.recorder(fmt.Sprint(name, "-", i))
+			if err != nil {
+				return err
+			}
+			histories = append(histories, rec)
+			if u := (&queueUser{recorder: rec, queue: name, think: think}); i == 0 {
+				senders.Go(func() { u.send(stop, last) })
+			} else {
+				workers.Go(func() { u.work(work, stop) })
+			}
+		}
+	}
+	senders.Wait()
+	awaitEmpty(env)
+	endWork()
+	workers.Wait()
+	var errs []error
+	for _, rec := range histories {
+		errs = append(errs, rec.out.Close())
+	}
+	return errors.Join(errs...)
+}
+
+func awaitEmpty(env *Env) {
+	ctx, cancel := context.WithTimeout(context.Background(), emptiedWithin)
+	defer cancel()
+	for try, rest := 0, queueNames; len(rest) > 0; try++ {
+		switch l, err := env.Clients[try%len(env.Clients)].Ledger(ctx, rest[0]); {
+		case err == nil && l.Emitters[0].Pending == 0:
+			rest = rest[1:]
+		case ctx.Err() != nil || len(env.Unsettled()) > 0:
+			env.gaveUp("the workers of " + rest[0])
+			return
+		default:
+			pause(ctx, 500*time.Millisecond)
+		}
+	}
+}
+
+// queueUser is a sender or a worker. It takes any node for each request, so that handles travel.
+type queueUser struct {
+	*recorder
+	queue string
+	think time.Duration
+}
+
+type queueAnswer struct {
+	MessageID string
+	Messages  []struct {
+		MessageID, Body, ReceiptHandle string
+		Attributes                     map[string]string
+	}
+}
+
+// call records one request.
+func (u *queueUser) call(ctx context.Context, op history.Op, action string, in map[string]any) (history.Op, queueAnswer) {
+	node, out := u.node(nil, true), queueAnswer{}
+	op.Node, op.Channel, in["QueueUrl"] = node.Node, u.queue, u.queue
+	op = u.invoke(op)
+	a := node.SQS(ctx, action, fmt.Sprint(in["MessageBody"]), in, &out)
+	if out.MessageID != "" {
+		op.Seen = []history.Seen{{ID: op.Seen[0].ID, Key: op.Seen[0].Key, Position: out.MessageID}}
+	}
+	for _, m := range out.Messages {
+		receives, _ := strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
+		op.Seen = append(op.Seen, history.Seen{ID: m.Body, Key: m.Attributes["MessageGroupId"], Position: m.MessageID, Receives: receives})
+	}
+	if op = u.complete(op, a); a.Outcome != client.Done {
+		pause(ctx, 100*time.Millisecond)
+	}
+	return op, out
+}
+
+func (u *queueUser) rest(ctx context.Context, most time.Duration) {
+	u.env.think(ctx, time.Duration(u.random.Int64N(int64(most)+1)))
+}
+
+// send repeats each message until it is confirmed, so the order of a group is known.
+func (u *queueUser) send(stop, last context.Context) {
+	for n := 1; stop.Err() == nil; n++ {
+		m := history.Seen{ID: fmt.Sprint(u.queue, " ", n), Key: fmt.Sprint("k", u.random.IntN(8))}
+		in := map[string]any{"MessageBody": m.ID, "MessageGroupId": m.Key}
+		if strings.HasSuffix(u.queue, ".fifo") {
+			in["MessageDeduplicationId"] = strconv.Itoa(n)
+		} else if n%10 == 0 {
+			in["DelaySeconds"] = 3
+		}
+		for op := (history.Op{}); op.Type != history.OK; {
+			if last.Err() != nil {
+				u.env.gaveUp(u.name)
+				return
+			}
+			op, _ = u.call(last, history.Op{F: history.Enqueue, Seen: []history.Seen{m}}, "SendMessage", in)
+		}
+		u.rest(stop, 2*u.think)
+	}
+}
+
+// work misbehaves only until stop. The long lease outlasts a failover.
+func (u *queueUser) work(ctx, stop context.Context) {
+	for ctx.Err() == nil {
+		seconds := []int{2, 12, 12}[u.random.IntN(3)]
+		op, got := u.call(ctx, history.Op{F: history.Receive, Lease: time.Duration(seconds) * time.Second}, "ReceiveMessage", map[string]any{
+			"VisibilityTimeout": seconds, "WaitTimeSeconds": u.random.IntN(3), "MaxNumberOfMessages": 1 + u.random.IntN(10), "AttributeNames": []string{"All"},
+		})
+		for i, m := range got.Messages {
+			if seen := op.Seen[i : i+1]; stop.Err() != nil || u.keeps(stop, seen, m.ReceiptHandle) {
+				u.call(ctx, history.Op{F: history.Acknowledge, Seen: seen}, "DeleteMessage", map[string]any{"ReceiptHandle": m.ReceiptHandle})
+			}
+		}
+	}
+}
+
+// keeps works on a message, and reports whether to acknowledge it. It changes a lease at most once.
+func (u *queueUser) keeps(ctx context.Context, seen []history.Seen, handle string) bool {
+	u.rest(ctx, 3*u.think)
+	draw := u.random.IntN(30)
+	if changes := []int{0, 0, 0, 0, 1, 12, 12}; draw < len(changes) {
+		op := history.Op{F: history.ChangeLease, Seen: seen, Lease: time.Duration(changes[draw]) * time.Second}
+		u.call(ctx, op, "ChangeMessageVisibility", map[string]any{"ReceiptHandle": handle, "VisibilityTimeout": changes[draw]})
+	}
+	return draw == 6 || draw > 7 // with 5 and 7 the worker disappears
+}

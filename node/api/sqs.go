@@ -1,0 +1,251 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/internal/cores"
+	"penstock/internal/stranger"
+	"penstock/node/access"
+	"penstock/node/ingest"
+	"penstock/node/sqs"
+)
+
+// SQSConfig describes the SQS port.
+type SQSConfig struct {
+	// URL begins the URLs of queues. If it is empty, each request gets its own scheme and host.
+	URL string
+	// Evictable says whether a full listener may close the request's connection, and whose connection it is.
+	Evictable func(ctx context.Context, client string, may bool)
+}
+
+// sqsPort serves the SQS port with the roles, limits, audit trail and drain of the HTTP port. Package sqs has the
+// protocol, and sqsCall is its engine.
+type sqsPort struct {
+	*API
+	SQSConfig
+	unread unreadAnswers
+}
+
+// SQS returns the handler of the SQS port.
+func (a *API) SQS(cfg SQSConfig) http.Handler {
+	return &sqsPort{API: a, SQSConfig: cfg, unread: unreadAnswers{byCaller: map[string]int64{}}}
+}
+
+// sqsCall is one request to the port. It implements sqs.Engine.
+type sqsCall struct {
+	*sqsPort
+	w           http.ResponseWriter
+	r           *http.Request
+	id          string
+	actor       access.Actor
+	channel     string // of a send, for the count of refusals
+	answerBytes int64  // counted in unread
+}
+
+// ServeHTTP answers every request that it has begun, also during a drain.
+func (p *sqsPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	p.drain.handlerBegins()
+	defer p.drain.handlerEnds()
+	defer p.recovered(w, r)
+	start, c := time.Now(), &sqsCall{sqsPort: p, w: w, r: r, id: uuid.NewString()}
+	defer func() { p.unread.add(c.actor.Name, -c.answerBytes) }()
+	var answer sqs.Answer
+	if p.drain.enter() {
+		answer = c.serve()
+	} else {
+		answer.Err = errShuttingDown
+	}
+	status := c.write(answer)
+	route, took := "SQS "+cmp.Or(answer.Action, "other"), time.Since(start)
+	p.metrics.answered(route, status, took)
+	p.logAnswer(r, route, status, took)
+}
+
+var errShuttingDown = errors.New("this node is shutting down; try another node")
+
+func (c *sqsCall) serve() (a sqs.Answer) {
+	defer c.drain.leave()
+	c.Evictable(c.r.Context(), "", true)
+	q, err := c.authenticate()
+	if err != nil {
+		closeUnread(c.w, c.r)
+		return sqs.Answer{Err: err}
+	}
+	c.Evictable(c.r.Context(), c.actor.Name, false)
+	if q.Caller, q.Endpoint = c.actor.Name, c.URL; c.URL == "" {
+		q.Endpoint = "http://" + c.r.Host
+		if c.r.TLS != nil {
+			q.Endpoint = "https://" + c.r.Host
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.r.Context()), c.timeout())
+	defer cancel()
+	ctx = cores.Begin(ctx, c.deps.Cores, c.actor.Name)
+	defer cores.Leave(ctx)
+	a.Action = q.Action
+	a.Result, a.Err = q.Do(ctx, c)
+	return a
+}
+
+// authenticate sets the actor, and then decodes the request. It reads no body for an unknown key.
+func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
+	signature, unsigned := sqs.ParseSignature(c.r)
+	var body []byte
+	var held *ingest.Reservation
+	defer func() {
+		if held != nil {
+			held.Leave()
+		}
+	}()
+	switch {
+	case !c.deps.Access.Enabled():
+		if c.actor, err = c.deps.Access.Identify(c.r); err == nil {
+			stranger.Vouch(c.r.Context())
+			body, held, err = c.readBody()
+		}
+	case unsigned != nil:
+		err = unsigned
+	default:
+		c.actor, err = c.deps.Access.IdentifyKey(c.r, signature.KeyID, func(secret string) (err error) {
+			if body, held, err = c.readBody(); err != nil {
+				return err
+			}
+			return signature.Verify(secret, c.r, body, time.Now())
+		})
+	}
+	if err != nil {
+		return nil, c.unauthenticated(err)
+	}
+	stranger.Vouch(c.r.Context())
+	noCore := c.onCore(len(body), func() bool {
+		q, err = sqs.Decode(c.r, body)
+		return err == nil
+	})
+	if q == nil {
+		return nil, cmp.Or(noCore, err)
+	}
+	q.Region = signature.Region
+	return q, nil
+}
+
+func (c *sqsCall) unauthenticated(err error) error {
+	switch {
+	case errors.Is(err, access.ErrForbidden):
+		return c.refuse(notAllowed(err))
+	case errors.Is(err, access.ErrUnknown):
+		err = sqs.UnknownKey.Errorf("this node's token file has no such access key")
+	}
+	if k := sqs.KindOf(err); k.Status == http.StatusForbidden && k != sqs.Throttled {
+		c.metrics.refusals.count(refusal{reason: apitype.KindUnauthorized})
+	}
+	return err
+}
+
+// onCore parses or encodes a large text on a reserved core. work reports whether it was of any use.
+func (c *sqsCall) onCore(bytes int, work func() (useful bool)) error {
+	if bytes <= cores.Free {
+		work()
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), c.timeout())
+	defer cancel()
+	ctx = cores.Begin(ctx, c.deps.Cores, c.actor.Name)
+	defer cores.Leave(ctx)
+	cores.Exempt(ctx)
+	if err := cores.Spend(ctx, bytes); err != nil {
+		return c.refuse(busy(err))
+	}
+	if !work() {
+		cores.Wasted(ctx)
+	}
+	return nil
+}
+
+// smallRequest is the size of a body that only the number of connections limits.
+const smallRequest = 16 << 10
+
+// readBody returns a reservation with a large body, also after an error.
+func (c *sqsCall) readBody() (body []byte, held *ingest.Reservation, err error) {
+	if !hasBody(c.r) {
+		return nil, nil, nil
+	}
+	paced := &pacedBody{ReadCloser: c.r.Body, drain: &c.drain, rc: http.NewResponseController(c.w), begun: time.Now(), within: c.timeout()}
+	defer c.drain.reading(paced.rc, paced.deadline())()
+	if n := c.r.ContentLength; 0 < n && n <= smallRequest {
+		body = make([]byte, n)
+		_, err = io.ReadFull(paced, body)
+	} else if room, ok := c.deps.Ingest.Unverified.Enter(stranger.Address(c.r.RemoteAddr)); ok {
+		held = &room
+		body, err = event.ReadRaw(held.Body(c.r.Context(), paced), event.Limits{EventBytes: sqs.MaxRequestBytes, BodyBytes: sqs.MaxRequestBytes})
+	} else {
+		err = ingest.ErrNoRoom
+	}
+	if err != nil {
+		return nil, held, c.refuse(ingestAPI{c.backend}.uploadProblem(c.w, err))
+	}
+	return body, held, nil
+}
+
+// refuse counts a problem, and converts it for the protocol. It returns nil for nil.
+func (c *sqsCall) refuse(p *problem) error {
+	if p == nil {
+		return nil
+	}
+	var takes senders
+	if c.channel != "" {
+		takes = fromProducers
+	}
+	if reason := reasonOf(p, c.r, takes); reason != "" {
+		c.metrics.refusals.count(refusal{c.channel, reason})
+	}
+	kind := sqs.InvalidValue
+	switch {
+	case p.Status == http.StatusForbidden:
+		kind = sqs.Denied
+	case p.Status == http.StatusNotFound:
+		kind = sqs.NoQueue
+	case p.Status == http.StatusTooManyRequests, p.Status == http.StatusInsufficientStorage:
+		kind = sqs.Throttled
+	case p.Status == http.StatusRequestTimeout, p.Status >= http.StatusInternalServerError:
+		kind = sqs.Unavailable
+	}
+	return kind.Errorf("%s: %s", p.Title, p.Detail)
+}
+
+var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// write ignores errors of the connection, because they mean that the client is gone.
+func (c *sqsCall) write(a sqs.Answer) (status int) {
+	body, h := answerBuffers.Get().(*bytes.Buffer), c.w.Header()
+	a.RequestID = c.id
+	encode := func() bool { status = sqs.Encode(body, h, c.r, a); return true }
+	if c.onCore(int(c.answerBytes), encode) != nil {
+		encode() // the events are leased, so late is better than never
+	}
+	if c.drain.announced.Load() || c.drain.draining() {
+		h.Set("Connection", "close") // the client's next connection goes to another node
+	}
+	if body.Len() > smallRequest {
+		c.hold(int64(body.Cap()))
+		_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(c.timeout()))
+	}
+	h["Content-Length"] = []string{strconv.Itoa(body.Len())}
+	c.w.WriteHeader(status)
+	_, _ = c.w.Write(body.Bytes())
+	if body.Reset(); body.Cap() <= cores.Free {
+		answerBuffers.Put(body)
+	}
+	return status
+}

@@ -1,0 +1,166 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/cluster/peer"
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/node/dispatch/queue"
+	"penstock/node/ingest/intake"
+	"penstock/node/sqs"
+)
+
+func queueOf(q sqs.Queue) queue.Queue { return queue.Queue{Name: q.Name, Ref: q.Ref} }
+
+// Send implements sqs.Messages, with the limits of a producer's request.
+func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event) ([]sqs.Sent, error) {
+	ctx, err := c.granted(ctx, needProducer, q.Channel.Name)
+	if err != nil {
+		return nil, err
+	}
+	producers := ingestAPI{c.backend}
+	held, ok := c.deps.Ingest.Producers.Enter(c.actor.Name)
+	if !ok {
+		return nil, c.refuse(producers.overloaded())
+	}
+	defer held.Leave()
+	cores.Exempt(ctx)
+	bytes, ok := held.Keep(ctx, events)
+	if !ok {
+		return nil, c.refuse(producers.overloaded())
+	}
+	if err := c.deps.Access.Sources(c.actor, q.Channel.Name).Check(nil, events); err != nil {
+		return nil, c.refuse(notAllowed(err))
+	}
+	if err := c.charge(len(events), bytes); err != nil {
+		return nil, err
+	}
+	if err := cores.Spend(ctx, int(bytes)); err != nil {
+		return nil, c.refuse(busy(err))
+	}
+	return c.enqueue(ctx, q, events)
+}
+
+// enqueue commits the events together. One that breaks the channel's rules fails alone.
+func (c *sqsCall) enqueue(ctx context.Context, q sqs.Queue, events []event.Event) ([]sqs.Sent, error) {
+	ch := fsm.ChannelInfo{Name: q.Channel.Name, Index: q.Ref.ChannelIndex, Version: q.Version, Spec: *q.Channel}
+	if len(events) == 0 {
+		return nil, nil
+	}
+	receipt, err := c.deps.Ingest.Enqueue(ctx, ch, events, intake.FollowSpec)
+	if v, invalid := errors.AsType[*intake.Violation](err); invalid {
+		refusal := c.refuse(newProblem(http.StatusBadRequest, apitype.KindBadEvent, "channel "+ch.Name+" refuses the message", v.Field+": "+v.Reason))
+		others, err := c.enqueue(ctx, q, slices.Delete(events, v.Ordinal, v.Ordinal+1))
+		if err != nil {
+			return nil, err
+		}
+		return slices.Insert(others, v.Ordinal, sqs.Sent{Refusal: refusal}), nil
+	}
+	if err != nil {
+		return nil, c.refuse(c.ingestProblem(err))
+	}
+	sent := make([]sqs.Sent, len(events))
+	for i := range sent {
+		at := receipt.Position(i)
+		sent[i] = sqs.Sent{ID: c.deps.Machine.MessageID(at), Position: at}
+	}
+	return sent, nil
+}
+
+func (c *sqsCall) charge(events int, bytes int64) error {
+	return c.refuse(quotaProblem(c.deps.Access.Charge(c.actor, int64(events), bytes)))
+}
+
+// Receive implements sqs.Messages. It has its own deadlines, and ends early if the client leaves or the node drains.
+func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait time.Duration) ([]sqs.Leased, error) {
+	ctx, cancel := context.WithCancel(inputOf(c.r.Context()))
+	defer cancel()
+	defer context.AfterFunc(c.r.Context(), cancel)()
+	defer context.AfterFunc(c.drain.begun, cancel)()
+	ctx, err := c.granted(ctx, needWorker, q.Name)
+	if err != nil {
+		return nil, err
+	}
+	if wait > 0 {
+		c.Evictable(c.r.Context(), c.actor.Name, true)
+		defer c.Evictable(c.r.Context(), c.actor.Name, false)
+	}
+	got, err := c.deps.Queues.Receive(ctx, queueOf(q), queue.Poll{
+		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: lease}, Wait: wait, Within: c.timeout(),
+		Admit: func() error { return cmp.Or(c.charge(0, 0), c.roomForAnswer()) },
+	})
+	if len(got) == 0 {
+		return nil, c.queueError(q, err)
+	}
+	return c.leasedOf(q, got), nil
+}
+
+func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
+	all, handles, bytes := make([]sqs.Leased, len(got)), c.deps.Queues.Handles(queueOf(q)), int64(0)
+	for i, r := range got {
+		all[i] = sqs.Leased{
+			Handle: handles.Of(r.Receipt), Position: r.Position, Event: r.Event, Receives: r.Attempt, FirstReceived: time.Unix(0, r.First),
+			Trace: c.deps.TraceReceive(q.Channel.Name, q.Emitter.Name, r),
+		}
+		all[i].ID, all[i].Sent = c.deps.Queues.Origin(r.Event, r.Position, r.Accepted)
+		bytes += int64(len(r.Event.Data))
+	}
+	c.hold(bytes)
+	c.deps.Access.Owe(c.actor, int64(len(got)), bytes)
+	return all
+}
+
+var settleErrors = map[emit.Settled]error{emit.LeaseOver: sqs.ErrLeaseOver, emit.NotPending: sqs.ErrNotPending}
+
+// Settle implements sqs.Messages. No quota refuses it, because the work would then be done twice.
+func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement) ([]error, error) {
+	results, handles := make([]error, len(all)), c.deps.Queues.Handles(queueOf(q))
+	var genuine []emit.Settlement
+	var places []int
+	for i, s := range all {
+		results[i] = sqs.ErrHandle
+		if receipt, ok := handles.Parse(s.Handle); ok {
+			genuine, places = append(genuine, emit.Settlement{Receipt: receipt, Acknowledge: s.Acknowledge, Lease: s.Lease}), append(places, i)
+		}
+	}
+	ctx, err := c.granted(ctx, needWorker, q.Name)
+	if err != nil || len(genuine) == 0 {
+		return results, err
+	}
+	settled, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, genuine)
+	if err != nil {
+		return nil, c.queueError(q, err)
+	}
+	for i, result := range settled {
+		results[places[i]] = settleErrors[result]
+	}
+	return results, nil
+}
+
+// Count implements sqs.Messages.
+func (c *sqsCall) Count(ctx context.Context, q sqs.Queue) (sqs.Counts, error) {
+	counts, err := c.deps.Queues.Count(ctx, queueOf(q))
+	return sqs.Counts(counts), c.queueError(q, err)
+}
+
+// queueError converts an error of package queue, which may be nil.
+func (c *sqsCall) queueError(q sqs.Queue, err error) error {
+	switch {
+	case errors.Is(err, emit.ErrNoQueue):
+		return sqs.NoQueue.Errorf("the queue %s was deleted", q.Name)
+	case errors.Is(err, emit.ErrTooManyLeases):
+		return sqs.OverLimit.Errorf("%v; acknowledge some, or raise dead_letter.max_open", err)
+	case errors.Is(err, peer.ErrForbidden):
+		return c.refuse(notAllowed(err))
+	}
+	return err
+}

@@ -1,0 +1,160 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	"penstock/cluster/peer"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/access"
+	"penstock/node/audit"
+	"penstock/node/sqs"
+)
+
+var (
+	needWorker           = access.NeedAny(access.Worker)
+	needProducerOrViewer = access.NeedAny(access.Producer, access.Viewer)
+)
+
+// Queue implements sqs.Directory. Traffic takes this node's state if that has the queue. A caller without the role gets
+// the same answer whether the queue exists or not.
+func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queue, error) {
+	q, ok := c.localQueue(name)
+	if !ok || use != sqs.ToSend && use != sqs.ToWork {
+		if prob := c.readIndex(ctx); prob != nil {
+			return q, c.refuse(prob)
+		}
+		q, ok = c.localQueue(name)
+	}
+	if !ok {
+		q.Channel = &spec.Channel{Name: sqs.ChannelOf(name)}
+	} else if use == sqs.ToSend {
+		c.channel = q.Channel.Name
+	}
+	if lacking := c.lacks(use, name, q.Channel.Name); lacking != "" {
+		if use == sqs.ToPurge {
+			c.auditForbidden(ctx, c.act(actionPurge, q.Channel.Name))
+		}
+		return q, c.refuse(notAllowed(fmt.Errorf("%s needs %s, or there is no queue %s", c.actor.Name, lacking, name)))
+	}
+	if !ok {
+		return q, sqs.NoQueue.Errorf("there is no queue %s", name)
+	}
+	return q, nil
+}
+
+// lacks names the role that the caller needs for a use, or returns "".
+func (c *sqsCall) lacks(use sqs.Use, queue, channel string) string {
+	has := func(need access.Need, on string) bool { return c.deps.Access.Allow(c.actor, need, on) == nil }
+	switch {
+	case use == sqs.ToSend && !has(needProducer, channel):
+		return "producer for the queue's channel"
+	case use == sqs.ToWork && !has(needWorker, queue):
+		return "worker:" + queue
+	case use == sqs.ToPurge && !has(needOperatorOrAdmin, ""):
+		return "operator or admin"
+	case use == sqs.ToDescribe && !has(needWorker, queue) && !has(needProducerOrViewer, channel):
+		return "worker:" + queue + ", viewer, or producer for the queue's channel"
+	}
+	return ""
+}
+
+func (c *sqsCall) localQueue(name string) (sqs.Queue, bool) {
+	for {
+		e, ok := c.deps.Machine.Queue(name)
+		if !ok {
+			return sqs.Queue{}, false
+		}
+		if ch, _ := c.deps.Machine.ChannelByIndex(e.ChannelIndex); ch.Version == e.ChannelVersion {
+			return sqs.Queue{Queue: e.Spec.Queue, Emitter: new(e.Spec), Channel: &ch.Spec, Version: ch.Version, Ref: e.EmitterRef}, true
+		}
+	}
+}
+
+// Queues implements sqs.Directory.
+func (c *sqsCall) Queues(ctx context.Context) (all []sqs.Queue, _ error) {
+	if err := cmp.Or(c.refuse(c.readIndex(ctx)), c.refuse(waitForCore(ctx)), c.roomForAnswer()); err != nil {
+		return nil, err
+	}
+	for _, name := range c.deps.Machine.QueueNames() {
+		if q, ok := c.localQueue(name); ok && c.lacks(sqs.ToDescribe, name, q.Channel.Name) == "" {
+			all = append(all, q)
+		}
+	}
+	return all, nil
+}
+
+// granted checks a role, and returns a context that lets other nodes check it again.
+func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (context.Context, error) {
+	var grant []byte
+	err := c.deps.Access.Allow(c.actor, need, on)
+	if err == nil {
+		grant, err = c.deps.Access.Grant(c.actor, need, on)
+	}
+	if err != nil {
+		return ctx, c.refuse(notAllowed(err))
+	}
+	return peer.WithGrant(ctx, grant), nil
+}
+
+func (c *sqsCall) act(action, target string) audit.Act {
+	return audit.Act{Actor: c.actor.Name, Action: action, Reason: "through the SQS port", RequestID: c.id, Targets: []string{target}}
+}
+
+func (c *sqsCall) auditForbidden(ctx context.Context, act audit.Act) {
+	if c.actor.Known() {
+		c.deps.Audit.Reject(ctx, act, "forbidden")
+	}
+}
+
+// Put implements sqs.Directory.
+func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64) error {
+	act := c.act(audit.ChannelPut, want.Name)
+	ctx, err := c.granted(ctx, needAdmin, "")
+	if err != nil {
+		c.auditForbidden(ctx, act)
+		return err
+	}
+	c.awaitFeatures(ctx)
+	have, _ := c.deps.Machine.Channel(want.Name)
+	if have.Version != version {
+		return sqs.ErrChanged
+	}
+	cmd := command.ChannelPut{Spec: want.Canonical(), IfVersion: cmp.Or(version, command.IfAbsent)}
+	if prob := c.requireEnabled(cmd, "queue not created"); prob != nil {
+		return c.refuse(prob)
+	}
+	act.Changes = spec.AuditedChanges(specOf(have), want)
+	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, act, want, false, cmd)
+	if prob != nil && prob.Status == http.StatusPreconditionFailed {
+		return sqs.ErrChanged
+	}
+	return c.refuse(prob)
+}
+
+// Delete implements sqs.Directory.
+func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
+	name := q.Channel.Name
+	act := c.act("channel.delete", name)
+	ctx, err := c.granted(ctx, needAdmin, "")
+	if err != nil {
+		c.auditForbidden(ctx, act)
+		return err
+	}
+	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, act, &spec.Channel{Name: name}, true, command.ChannelDelete{Name: name, Discard: true})
+	return c.refuse(prob)
+}
+
+// Purge implements sqs.Messages.
+func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
+	ctx, err := c.granted(ctx, needOperatorOrAdmin, "")
+	if err != nil {
+		return err
+	}
+	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
+	_, prob := c.purge(ctx, c.act(actionPurge, e.Channel+"/"+e.Emitter), e)
+	return c.refuse(prob)
+}

@@ -1,0 +1,48 @@
+package api
+
+import (
+	"sync"
+
+	"penstock/internal/share"
+	"penstock/node/sqs"
+)
+
+// unreadAnswers counts the memory of large answers until their clients have read them. The size of a receive is known
+// only after its lease, so a caller over its share is refused before the next one. It is safe for concurrent use.
+type unreadAnswers struct {
+	mu       sync.Mutex
+	all      int64
+	byCaller map[string]int64
+}
+
+func (u *unreadAnswers) add(caller string, bytes int64) {
+	if bytes == 0 {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.all += bytes
+	if u.byCaller[caller] += bytes; u.byCaller[caller] == 0 {
+		delete(u.byCaller, caller)
+	}
+}
+
+// admits always has room for a caller who holds nothing, because the others may have overshot the limit.
+func (u *unreadAnswers) admits(caller string, limit int64) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.byCaller[caller] == 0 || share.Use{Limit: limit, Used: u.all, Own: u.byCaller[caller]}.Fits(1)
+}
+
+// hold counts memory until the end of the request.
+func (c *sqsCall) hold(bytes int64) {
+	c.answerBytes += bytes
+	c.unread.add(c.actor.Name, bytes)
+}
+
+func (c *sqsCall) roomForAnswer() error {
+	if limit := c.deps.Ingest.Config().InFlightBytes; !c.unread.admits(c.actor.Name, limit) {
+		return sqs.Throttled.Errorf("the answers that %s has not read yet use its share of limits.in_flight_bytes (%d)", c.actor.Name, limit)
+	}
+	return nil
+}

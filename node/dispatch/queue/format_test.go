@@ -1,0 +1,75 @@
+package queue
+
+import (
+	"flag"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit"
+	"penstock/event"
+	"penstock/internal/delivery"
+)
+
+var (
+	update  = flag.Bool("update", false, "write the fixtures")
+	ref     = delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}
+	receipt = emit.Receipt{Seq: 300, Attempt: 2}
+	handles = newHandles(event.HashKey{1}, [16]byte{2}, ref)
+	sample  = answer{Settled: []emit.Settled{emit.Done}, Counts: Counts{1, 2, 3}, Ready: true, Full: true, received: []emit.Received{{
+		Receipt: receipt, Position: event.Position{Index: 5, Ordinal: 6}, Accepted: 7, First: 8,
+		Event: &event.Event{ID: "i", Source: "s", Type: "t", DataKind: event.DataText, Data: []byte("a\nb")},
+	}}}
+)
+
+func fixture(t *testing.T, name string, now []byte) []byte {
+	if *update {
+		require.NoError(t, os.WriteFile("testdata/"+name, now, 0o644))
+	}
+	b, err := os.ReadFile("testdata/" + name)
+	require.NoError(t, err)
+	require.Equal(t, b, now)
+	return b
+}
+
+func TestTheFormatsKeepTheirBytes(t *testing.T) {
+	asked := request{
+		Queue: Queue{"Q", ref}, Receive: emit.Receive{Worker: "w", Most: 2, Lease: time.Second}, Latest: true,
+		Settlements: []emit.Settlement{{Receipt: receipt, Acknowledge: true, Lease: 1}},
+	}
+	q, err := decodeRequest(fixture(t, "request.bin", asked.encode()))
+	require.NoError(t, err)
+	require.Equal(t, asked, q)
+	a, err := decodeAnswer(fixture(t, "answer.bin", sample.encode()))
+	require.NoError(t, err)
+	require.Equal(t, sample, a)
+	r, ok := handles.Parse(string(fixture(t, "handle.txt", []byte(handles.Of(receipt)))))
+	require.True(t, ok && r == receipt)
+}
+
+func TestAChangedHandleAndOneFromBeforeARestoreAreRefused(t *testing.T) {
+	good := handles.Of(receipt)
+	bad := []string{"", good + "\n", good[1:], newHandles(event.HashKey{1}, [16]byte{9}, ref).Of(receipt), newHandles(event.HashKey{9}, [16]byte{2}, ref).Of(receipt)}
+	for bit := range 8 * len(good) {
+		changed := []byte(good)
+		changed[bit/8] ^= 1 << (bit % 8)
+		bad = append(bad, string(changed))
+	}
+	for _, handle := range bad {
+		_, ok := handles.Parse(handle)
+		require.False(t, ok, handle)
+	}
+}
+
+func FuzzAnAnswerKeepsItsEvents(f *testing.F) {
+	f.Add(sample.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if a, err := decodeAnswer(b); err == nil {
+			again, err := decodeAnswer(a.encode())
+			require.NoError(t, err)
+			require.Equal(t, a.received, again.received)
+		}
+	})
+}

@@ -1,0 +1,103 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"penstock/cluster/peer"
+	"penstock/emit"
+	"penstock/internal/delivery"
+)
+
+// Runners returns the way into an emitter, or nil if it does not run on this node.
+type Runners interface {
+	Control(delivery.EmitterRef) *emit.Control
+}
+
+// Serve registers the owner's methods with the cluster.
+func (s *Service) Serve(r Runners) {
+	s.deps.Cluster.Handle(methodReceive, s.handler(r, s.receiveHere))
+	s.deps.Cluster.Handle(methodSettle, s.handler(r, s.settleHere))
+	s.deps.Cluster.Handle(methodCount, s.handler(r, s.countHere))
+	s.deps.Cluster.HandleWaits(methodAwait, s.handler(r, awaitHere))
+}
+
+// handler serves a method at the owner. peerauth has checked the caller's role for the name in the request.
+func (s *Service) handler(r Runners, serve func(context.Context, *emit.Control, request) (answer, error)) peer.Handler {
+	return func(ctx context.Context, from string, body []byte) ([]byte, error) {
+		q, err := decodeRequest(body)
+		if err != nil {
+			return nil, err
+		}
+		e, _ := s.deps.Machine.Queue(q.Name)
+		control := r.Control(q.Ref)
+		if e.EmitterRef != q.Ref || control == nil {
+			return nil, emit.ErrNotServing
+		}
+		q.from = from
+		a, err := serve(peer.WithGrant(ctx, nil), control, q)
+		if err != nil {
+			return nil, err
+		}
+		return a.encode(), nil
+	}
+}
+
+// receiveHere pays for a linearizable read only if the worker would otherwise get less than it wants, and will not wait.
+func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (a answer, err error) {
+	q.AllOrNone = q.Latest
+	if a.received, err = c.Receive(ctx, q.Receive); q.Latest && len(a.received) == 0 && err == nil {
+		if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+			return a, err
+		}
+		q.AllOrNone = false
+		a.received, err = c.Receive(ctx, q.Receive)
+	}
+	if errors.Is(err, emit.ErrTooManyLeases) {
+		return answer{Full: true}, nil
+	}
+	return a, err
+}
+
+// settleHere looks up the events that the Run does not have. A worker must not believe that it has finished a dead letter.
+func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (a answer, err error) {
+	a.Settled, err = c.Settle(ctx, q.Worker, q.Settlements)
+	for i, result := range a.Settled {
+		seq := q.Settlements[i].Seq
+		if result != emit.NotPending {
+			continue
+		}
+		if !s.deps.Machine.Resolved(q.Ref, seq) { // the leader confirms an outcome before this node applies it
+			if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+				return a, err
+			}
+		}
+		if _, dead := s.deps.Machine.DeadLetterOf(q.Ref, seq); dead || !s.deps.Machine.Resolved(q.Ref, seq) {
+			a.Settled[i] = emit.LeaseOver
+		}
+	}
+	return a, err
+}
+
+func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (a answer, err error) {
+	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+		return a, err
+	}
+	status, err := c.Count(ctx)
+	if err != nil {
+		return a, err
+	}
+	e, _ := s.deps.Machine.Emitter(q.Ref)
+	a.Counts.Waiting, a.Counts.Leased, a.Counts.Delayed = status.Divide(e.Pending)
+	return a, nil
+}
+
+// awaitFor is short, because nothing else tells a waiting node that the owner is cut off.
+const awaitFor = 2 * time.Second
+
+func awaitHere(ctx context.Context, c *emit.Control, q request) (answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, awaitFor)
+	defer cancel()
+	return answer{Ready: c.AwaitReady(ctx, q.from)}, nil
+}

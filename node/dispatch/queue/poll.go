@@ -1,0 +1,132 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"penstock/cluster/peer"
+	"penstock/emit"
+	"penstock/internal/delivery"
+	"penstock/internal/loop"
+)
+
+// Poll is a worker's request for events.
+type Poll struct {
+	emit.Receive
+	// Wait is how long to wait for the first event.
+	Wait time.Duration
+	// Within limits the search for an owner, each time that one is needed.
+	Within time.Duration
+	// Admit is called before each try to lease. Its error ends the poll.
+	Admit func() error
+}
+
+// Receive returns leased events, or none after the wait. Once ctx has ended it begins no lease, and returns no error. A
+// call that is under way then goes on, so that its events are not left leased to nobody.
+//
+// The error is emit.ErrNoQueue, emit.ErrTooManyLeases, peer.ErrForbidden, that of p.Admit, or says that no owner answered.
+func (s *Service) Receive(ctx context.Context, q Queue, p Poll) ([]emit.Received, error) {
+	end := time.Now().Add(p.Wait)
+	if p.Wait > 0 && s.lines.idle(q.Ref) && !s.await(ctx, q, end) {
+		return nil, nil
+	}
+	for {
+		got, err := s.lease(ctx, q, p)
+		switch {
+		case len(got) > 0:
+			return got, nil
+		case err != nil && ctx.Err() == nil:
+			return nil, err
+		case p.Wait == 0 || !s.await(ctx, q, end):
+			return nil, nil
+		}
+	}
+}
+
+func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received, refusal error) {
+	ctx, cancel := context.WithTimeout(ctx, p.Within)
+	defer cancel()
+	a, err := persist(ctx, func() (answer, error) {
+		if err := s.receives.Enter(ctx, q.Name); err != nil {
+			return answer{}, err
+		}
+		defer s.receives.Leave(q.Name)
+		if refusal = p.Admit(); refusal != nil || ctx.Err() != nil {
+			return answer{}, ctx.Err()
+		}
+		return s.call(context.WithoutCancel(ctx), methodReceive, request{Queue: q, Receive: p.Receive, Latest: p.Wait == 0})
+	})
+	if a.Full {
+		err = emit.ErrTooManyLeases
+	}
+	return a.received, cmp.Or(refusal, err)
+}
+
+// busyPause is the interval at which a node tries to receive if the owner has no slot for its wait.
+const busyPause = 250 * time.Millisecond
+
+// await reports whether a receive is worth trying before the end. Only the first poll of the line asks the owner, so
+// idle workers cost the other nodes nothing.
+func (s *Service) await(ctx context.Context, q Queue, end time.Time) bool {
+	ctx, cancel := context.WithDeadline(peer.WithGrant(ctx, nil), end)
+	defer cancel()
+	l := s.lines.join(q.Ref)
+	defer s.lines.leave(q.Ref)
+	select {
+	case l.first <- struct{}{}:
+		defer func() { <-l.first }()
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		a, err := s.call(ctx, methodAwait, request{Queue: q})
+		if errors.Is(err, peer.ErrBusy) {
+			loop.Sleep(ctx, busyPause)
+		}
+		l.quiet.Store(!a.Ready && (err == nil || ctx.Err() != nil))
+		if a.Ready || err != nil { // the receive deals with a missing owner
+			break
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// lines has a line for each queue with waiting polls on this node.
+type lines struct {
+	mu sync.Mutex
+	of map[delivery.EmitterRef]*line
+}
+
+type line struct {
+	first chan struct{} // full while a poll asks the owner
+	quiet atomic.Bool   // the last such question ended without an event
+	polls int           // guarded by lines.mu
+}
+
+// idle reports whether other polls have been waiting in vain, so that a new one need not ask for itself.
+func (l *lines) idle(ref delivery.EmitterRef) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.of[ref] != nil && l.of[ref].quiet.Load()
+}
+
+func (l *lines) join(ref delivery.EmitterRef) *line {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.of[ref] == nil {
+		l.of[ref] = &line{first: make(chan struct{}, 1)}
+	}
+	l.of[ref].polls++
+	return l.of[ref]
+}
+
+func (l *lines) leave(ref delivery.EmitterRef) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.of[ref].polls--; l.of[ref].polls == 0 {
+		delete(l.of, ref)
+	}
+}

@@ -1,0 +1,109 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"penstock/cluster/peer"
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/internal/loop"
+)
+
+// Cluster is the part of cluster.Cluster that a Service uses.
+type Cluster interface {
+	Call(ctx context.Context, node, method string, body []byte) ([]byte, error)
+	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+	HandleWaits(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+	ReadIndex(ctx context.Context) (uint64, error)
+}
+
+// Deps are the parts that a Service works with. All are required.
+type Deps struct {
+	Machine *fsm.Machine
+	Cluster Cluster
+	// Append commits copies of events to a channel, and returns the position of the first.
+	Append func(ctx context.Context, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error)
+}
+
+// Service serves the queues of the cluster. It is safe for concurrent use, and starts no goroutine.
+type Service struct {
+	deps     Deps
+	lines    lines
+	receives *cores.Slots // bounds the events on their way from the owners, by queue
+}
+
+// New returns a Service. The queues that this node owns need Serve too.
+func New(deps Deps) *Service {
+	return &Service{deps: deps, lines: lines{of: map[delivery.EmitterRef]*line{}}, receives: cores.NewSlots(192, 64)}
+}
+
+// Queue names a queue. Roles depend on the name, and the reference tells it from an earlier queue of that name.
+type Queue struct {
+	Name string              `json:"-"`
+	Ref  delivery.EmitterRef `json:"ref"`
+}
+
+// Counts divides the ledger's pending events of a queue.
+type Counts struct {
+	Waiting uint64 `json:"waiting"`
+	Leased  uint64 `json:"leased"`
+	Delayed uint64 `json:"delayed"`
+}
+
+// Settle returns a result for each settlement once all are committed. emit.NotPending means that the event has left the
+// queue for good. After an error other than emit.ErrNoQueue and peer.ErrForbidden, they may have been committed.
+func (s *Service) Settle(ctx context.Context, q Queue, worker string, all []emit.Settlement) ([]emit.Settled, error) {
+	a, err := persist(ctx, func() (answer, error) {
+		return s.call(ctx, methodSettle, request{Queue: q, Receive: emit.Receive{Worker: worker}, Settlements: all})
+	})
+	if err == nil && len(a.Settled) != len(all) {
+		err = errMalformed
+	}
+	return a.Settled, err
+}
+
+// Count includes everything that was committed before the call. The caller has checked the roles.
+func (s *Service) Count(ctx context.Context, q Queue) (Counts, error) {
+	a, err := persist(ctx, func() (answer, error) { return s.call(peer.WithGrant(ctx, nil), methodCount, request{Queue: q}) })
+	return a.Counts, err
+}
+
+// callWithin is shorter than a request's deadline, so that there is time to ask the successor of a silent owner.
+const callWithin = 4 * time.Second
+
+// call asks the owner once.
+func (s *Service) call(ctx context.Context, method string, q request) (answer, error) {
+	e, ok := s.deps.Machine.Queue(q.Name)
+	switch {
+	case !ok || e.EmitterRef != q.Ref:
+		return answer{}, emit.ErrNoQueue
+	case e.Owner == "":
+		return answer{}, errors.New("the queue has no owner yet")
+	}
+	ctx, cancel := context.WithTimeout(ctx, callWithin)
+	defer cancel()
+	b, err := s.deps.Cluster.Call(ctx, e.Owner, method, q.encode())
+	if err != nil {
+		return answer{}, err
+	}
+	return decodeAnswer(b)
+}
+
+// persist repeats try until it has an answer, a final refusal, or no time left.
+func persist(ctx context.Context, try func() (answer, error)) (answer, error) {
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
+		a, err := try()
+		if err == nil || errors.Is(err, emit.ErrNoQueue) || errors.Is(err, peer.ErrForbidden) {
+			return a, err
+		}
+		if !loop.Sleep(ctx, pause) {
+			return a, fmt.Errorf("ask the queue's owner: %w", err)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package queue
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"penstock/emit"
+	"penstock/event"
+)
+
+// The methods between nodes. The frame of package peer has the checksum, and a new format gets a new name.
+const (
+	methodReceive = "queue.receive"
+	methodSettle  = "queue.settle"
+	methodCount   = "queue.count"
+	methodAwait   = "queue.await"
+)
+
+var errMalformed = errors.New("malformed answer of the queue's owner")
+
+// request has the fields of all methods.
+type request struct {
+	Queue
+	emit.Receive
+	// Latest asks for a receive that sees every event committed before it.
+	Latest      bool              `json:"latest,omitempty"`
+	Settlements []emit.Settlement `json:"settlements,omitempty"`
+
+	from string // the node that asks
+}
+
+// encode puts the name first, where peerauth finds it.
+//
+//	| name of the queue | 0x0A | JSON |
+func (q request) encode() []byte {
+	text, _ := json.Marshal(q) // cannot fail for these types
+	return append([]byte(q.Name+"\n"), text...)
+}
+
+func decodeRequest(b []byte) (q request, err error) {
+	name, text, _ := bytes.Cut(b, []byte("\n"))
+	if err := json.Unmarshal(text, &q); err != nil {
+		return q, fmt.Errorf("decode a request for a queue: %w", err)
+	}
+	q.Name = string(name)
+	return q, nil
+}
+
+// answer has the results of all methods.
+type answer struct {
+	Settled []emit.Settled `json:"settled,omitempty"`
+	Counts  Counts         `json:"counts,omitzero"`
+	Ready   bool           `json:"ready,omitempty"`
+	Full    bool           `json:"full,omitempty"` // emit.ErrTooManyLeases
+
+	received []emit.Received
+}
+
+const receivedHeader = 44
+
+// encode leaves the events out of the JSON, because they are most of the bytes. Integers are little-endian.
+//
+//	| JSON | 0x0A | { seq u64 | index u64 | accepted i64 | first i64 | attempt u32 | ordinal u32 | length u32 | event } ... |
+func (a answer) encode() []byte {
+	b, _ := json.Marshal(a) // cannot fail for these types
+	size, le := 1, binary.LittleEndian
+	for _, r := range a.received {
+		size += receivedHeader + r.Event.StructuredSize()
+	}
+	b = append(slices.Grow(b, size), '\n')
+	for _, r := range a.received {
+		b = le.AppendUint64(le.AppendUint64(b, r.Seq), r.Position.Index)
+		b = le.AppendUint64(le.AppendUint64(b, uint64(r.Accepted)), uint64(r.First))
+		b = le.AppendUint32(le.AppendUint32(le.AppendUint32(b, r.Attempt), r.Position.Ordinal), 0)
+		start := len(b)
+		b = r.Event.AppendRecord(b)
+		le.PutUint32(b[start-4:], uint32(len(b)-start))
+	}
+	return b
+}
+
+func decodeAnswer(b []byte) (a answer, err error) {
+	text, b, _ := bytes.Cut(b, []byte("\n"))
+	if err := json.Unmarshal(text, &a); err != nil {
+		return answer{}, fmt.Errorf("%w: %w", errMalformed, err)
+	}
+	for le := binary.LittleEndian; len(b) > 0; {
+		if len(b) < receivedHeader || int(le.Uint32(b[40:])) > len(b)-receivedHeader {
+			return answer{}, errMalformed
+		}
+		end := receivedHeader + int(le.Uint32(b[40:]))
+		e, err := event.DecodeRecord(b[receivedHeader:end])
+		if err != nil {
+			return answer{}, fmt.Errorf("%w: %w", errMalformed, err)
+		}
+		a.received = append(a.received, emit.Received{
+			Receipt:  emit.Receipt{Seq: le.Uint64(b), Attempt: le.Uint32(b[32:])},
+			Position: event.Position{Index: le.Uint64(b[8:]), Ordinal: le.Uint32(b[36:])},
+			Accepted: int64(le.Uint64(b[16:])), First: int64(le.Uint64(b[24:])), Event: &e,
+		})
+		b = b[end:]
+	}
+	return a, nil
+}

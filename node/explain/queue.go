@@ -1,0 +1,83 @@
+package explain
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// locateMessage finds the event with an SQS message id, and those of its copies that the dedup table still has.
+func (s *Service) locateMessage(ctx context.Context, id string) (out []found) {
+	at, ok := s.machine.PositionOfMessage(id)
+	if applied, _ := s.machine.Applied(); !ok || at.Index > applied {
+		return nil
+	}
+	for _, ch := range s.machine.Channels() {
+		f := found{channel: ch, pos: at}
+		if !ch.Spec.HasQueue() || f.read(s.reader) != nil || !f.readable {
+			continue
+		}
+		var err error
+		if f.seq, err = s.seqOf(ctx, f); err != nil {
+			return nil
+		}
+		namesakes, _, _ := s.remembered(wantedOf(f.event.ID, f.event.Source))
+		return append([]found{f}, slices.DeleteFunc(namesakes, func(other found) bool {
+			original, _ := other.event.Extension(event.ExtensionMessageID)
+			return original != id
+		})...)
+	}
+	return nil
+}
+
+// explainQueued describes a pending event of a queue. The owner's lease lasts longer by the time of its commit.
+func (s *Service) explainQueued(f found, em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.Delivery) {
+	q, most, now := em.Spec.Queue, em.Spec.Retry.MaxAttempts, s.now()
+	leaseEnds, delayEnds := time.Unix(0, r.LastFailed+r.RetryAfter), time.Unix(0, f.stamp).Add(emit.DelayOf(&f.event, q, em.Order))
+	switch {
+	case r.Class == delivery.ClassLease && leaseEnds.After(now):
+		d.NextAttempt = apitype.Timestamp(leaseEnds.UnixNano())
+		d.Next = fmt.Sprintf("it is leased until %s, in receive %d (%s)", leaseEnds.UTC().Format(time.RFC3339), r.Attempts, r.Reason)
+	case d.DeadLetterID != "":
+		d.Next = "nothing automatic: its receives are used up, so its key is parked; to replay it now, run penstock dlq replay " + d.DeadLetterID
+		return
+	case r.Class == delivery.ClassLease && most > 0 && int(r.Attempts) >= most:
+		d.Next = "its receives are used up, so " + em.Owner + " takes it out of the queue"
+		return
+	case r.Attempts == 0 && delayEnds.After(now):
+		d.NextAttempt, d.Next = apitype.Timestamp(delayEnds.UnixNano()), "it is delayed until "+delayEnds.UTC().Format(time.RFC3339)
+	case em.Paused:
+		d.Next = "the emitter is paused"
+	default:
+		d.Next = "it waits for a worker of the queue " + q.Name
+	}
+	if most > 0 && em.Semantics != spec.AtMostOnce {
+		d.Next += fmt.Sprintf("; gives up after %d receives", most)
+	}
+}
+
+// noteLease completes the latest receive of the timeline with the outcome that follows it.
+func (r *resolved) noteLease(o command.Outcome) {
+	d, wasLeased := r.answer, r.leased
+	r.leased = o.Kind == delivery.Failed && o.Class == delivery.ClassLease
+	switch last := len(d.Failures) - 1; {
+	case !wasLeased || last < 0:
+	case o.Kind == delivery.Delivered: // so that receive was no failure
+		if d.Failures = d.Failures[:last]; last == 0 {
+			d.FirstFailure = ""
+		}
+	case r.leased && o.Attempts == 0:
+		d.Failures[last].Error = o.Reason
+	default:
+		d.Failures[last].Error = delivery.LeaseEnded(d.Failures[last].Error)
+	}
+}

@@ -1,0 +1,91 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"penstock/internal/spec"
+)
+
+// call is a request with its engine, and with its queue if the action has one.
+type call struct {
+	*Request
+	engine Engine
+	queue  Queue
+}
+
+// action is one line of the table. The engine checks the role admin itself, once something would change.
+type action struct {
+	do      func(*call, context.Context) (any, error)
+	use     Use
+	noQueue bool // it has no QueueUrl
+}
+
+var actions = map[string]action{
+	"SendMessage":                  {do: single((*call).send), use: ToSend},
+	"SendMessageBatch":             {do: batch((*call).send), use: ToSend},
+	"ReceiveMessage":               {do: (*call).receive, use: ToWork},
+	"DeleteMessage":                {do: single((*call).acknowledge), use: ToWork},
+	"DeleteMessageBatch":           {do: batch((*call).acknowledge), use: ToWork},
+	"ChangeMessageVisibility":      {do: single((*call).changeLease), use: ToWork},
+	"ChangeMessageVisibilityBatch": {do: batch((*call).changeLease), use: ToWork},
+	"PurgeQueue":                   {do: (*call).purge, use: ToPurge},
+
+	"CreateQueue":                {do: (*call).create, noQueue: true},
+	"GetQueueUrl":                {do: (*call).find, noQueue: true},
+	"ListQueues":                 {do: (*call).list, noQueue: true},
+	"ListDeadLetterSourceQueues": {do: (*call).listSources},
+	"DeleteQueue":                {do: (*call).remove},
+	"GetQueueAttributes":         {do: (*call).getAttributes},
+	"SetQueueAttributes":         {do: (*call).setAttributes},
+	"ListQueueTags":              {do: (*call).listTags},
+	"TagQueue":                   {do: (*call).changeTags},
+	"UntagQueue":                 {do: (*call).changeTags},
+}
+
+func checkAction(name string) error {
+	switch _, served := actions[name]; {
+	case served:
+		return nil
+	case name == "":
+		return invalidAction.Errorf("this port speaks the protocol of SQS: name an action, in X-Amz-Target or as Action")
+	case name == "AddPermission", name == "RemovePermission":
+		return unsupported.Errorf("Penstock does not support %s; give roles in the token file", name)
+	case name == "StartMessageMoveTask", name == "CancelMessageMoveTask", name == "ListMessageMoveTasks":
+		return unsupported.Errorf("Penstock does not support %s; receive the messages and send them again", name)
+	}
+	return invalidAction.Errorf("%.64q is not an action of SQS", name)
+}
+
+// Do carries the request out. The result is for Encode.
+func (r *Request) Do(ctx context.Context, e Engine) (result any, err error) {
+	c, a := &call{Request: r, engine: e}, actions[r.Action]
+	if !a.noQueue {
+		url := strings.TrimSuffix(cmp.Or(r.QueueURL, r.path), "/") // some clients send their requests to the queue's URL
+		if err := c.lookUp(ctx, "QueueUrl", url[strings.LastIndex(url, "/")+1:], a.use); err != nil {
+			return nil, err
+		}
+	}
+	return a.do(c, ctx)
+}
+
+func (c *call) lookUp(ctx context.Context, parameter, name string, use Use) (err error) {
+	switch {
+	case name == "":
+		return missing(parameter)
+	case !spec.ValidQueueName(name):
+		return NoQueue.Errorf("%s: no queue can have the name %.100q", parameter, name)
+	}
+	c.queue, err = c.engine.Queue(ctx, name, use)
+	return err
+}
+
+// account stands in for the AWS account in URLs and ARNs.
+const account = "000000000000"
+
+func (r *Request) url(queue string) string { return r.Endpoint + "/" + account + "/" + queue }
+
+func (r *Request) arn(queue string) string {
+	return "arn:aws:sqs:" + cmp.Or(r.Region, "us-east-1") + ":" + account + ":" + queue
+}

@@ -1,0 +1,95 @@
+package sqs
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"penstock/event"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// Engine carries out one request of one caller. An error that is not an *Error reaches the client as a 503.
+type Engine interface {
+	Directory
+	Messages
+}
+
+// Directory finds and changes queues. It refuses a caller without the role.
+type Directory interface {
+	// Queue finds a queue for a use. It answers with NoQueue only after a linearizable read.
+	Queue(ctx context.Context, name string, use Use) (Queue, error)
+	// Queues returns all that the caller may describe.
+	Queues(ctx context.Context) ([]Queue, error)
+	// Put commits a channel if it still has the version, which is 0 for a new one. Otherwise it returns ErrChanged.
+	Put(ctx context.Context, c *spec.Channel, version uint64) error
+	// Delete removes the queue's channel with all its events.
+	Delete(ctx context.Context, q Queue) error
+}
+
+// Messages works on a queue that was found for the matching use. A nil error means committed.
+type Messages interface {
+	// Send returns one result for each of at least one event.
+	Send(ctx context.Context, q Queue, events []event.Event) ([]Sent, error)
+	Receive(ctx context.Context, q Queue, most int, lease, wait time.Duration) ([]Leased, error)
+	// Settle returns one result for each: nil, ErrHandle, ErrLeaseOver or ErrNotPending.
+	Settle(ctx context.Context, q Queue, all []Settlement) ([]error, error)
+	Count(ctx context.Context, q Queue) (Counts, error)
+	Purge(ctx context.Context, q Queue) error
+}
+
+// Use decides which role a caller needs.
+type Use uint8
+
+// The uses.
+const (
+	ToDescribe Use = iota // any role on the queue or on its channel but consumer
+	ToSend                // producer
+	ToWork                // worker
+	ToPurge               // operator or admin
+)
+
+// Queue is a queue with its channel, at one version of the spec. It must not be modified.
+type Queue struct {
+	*spec.Queue
+	Emitter *spec.Emitter
+	Channel *spec.Channel
+	Version uint64
+	Ref     delivery.EmitterRef
+}
+
+// Sent is a committed event, or the reason why the channel has refused it alone.
+type Sent struct {
+	ID       string
+	Position event.Position
+	Refusal  error
+}
+
+// Leased is a received event.
+type Leased struct {
+	ID, Handle          string
+	Position            event.Position
+	Event               *event.Event
+	Trace               event.Trace // for the worker to continue
+	Receives            uint32
+	Sent, FirstReceived time.Time
+}
+
+// Settlement acknowledges a message, or else sets the rest of its lease.
+type Settlement struct {
+	Handle      string
+	Acknowledge bool
+	Lease       time.Duration
+}
+
+// Counts are the pending messages of a queue.
+type Counts struct{ Waiting, Leased, Delayed uint64 }
+
+// The errors to which this package reacts.
+var (
+	ErrChanged    = errors.New("the queue's channel was changed during the request")
+	ErrHandle     = errors.New("this queue has not issued the receipt handle")
+	ErrLeaseOver  = errors.New("the receipt handle has expired")
+	ErrNotPending = errors.New("the message is no longer in the queue")
+)

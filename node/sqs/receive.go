@@ -1,0 +1,105 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+
+	"penstock/event"
+	"penstock/internal/spec"
+)
+
+type receivedMessage struct {
+	MessageID                      string `json:"MessageId" xml:"MessageId"`
+	ReceiptHandle, MD5OfBody, Body string
+	Attributes                     attributeMap      `json:",omitempty" xml:"Attribute,omitempty"`
+	MD5OfMessageAttributes         string            `json:",omitempty" xml:",omitempty"`
+	MessageAttributes              messageAttributes `json:",omitempty" xml:"MessageAttribute,omitempty"`
+}
+
+func checkLease(seconds *int) error {
+	return within("VisibilityTimeout", seconds, 0, int(spec.MaxLease.Seconds()))
+}
+
+func (c *call) receive(ctx context.Context) (any, error) {
+	err := cmp.Or(within("MaxNumberOfMessages", c.MaxNumberOfMessages, 1, maxEntries), checkLease(c.VisibilityTimeout),
+		within("WaitTimeSeconds", c.WaitTimeSeconds, 0, int(spec.MaxWait.Seconds())))
+	if err != nil {
+		return nil, err
+	}
+	most := *cmp.Or(c.MaxNumberOfMessages, new(1))
+	leased, err := c.engine.Receive(ctx, c.queue, most, seconds(c.VisibilityTimeout, c.queue.Lease), seconds(c.WaitTimeSeconds, c.queue.Wait))
+	messages := make([]receivedMessage, len(leased))
+	for i := range leased {
+		l := &leased[i]
+		body, attributes := unpack(l, c.queue.Body)
+		maps.DeleteFunc(attributes, func(name string, _ messageAttribute) bool { return !asked(c.MessageAttributeNames, name) })
+		messages[i] = receivedMessage{l.ID, l.Handle, md5Of(body), string(body), c.systemAttributes(l), attributes.digest(), attributes}
+	}
+	return struct {
+		Messages []receivedMessage `json:",omitempty" xml:"Message"`
+	}{messages}, err
+}
+
+func (c *call) systemAttributes(l *Leased) attributeMap {
+	names := slices.Concat(c.AttributeNames, c.MessageSystemAttributeNames)
+	if len(names) == 0 {
+		return nil
+	}
+	extension := func(name string) string {
+		value, _ := l.Event.Extension(name)
+		return value
+	}
+	all := attributeMap{
+		"ApproximateReceiveCount":          strconv.Itoa(int(l.Receives)),
+		"ApproximateFirstReceiveTimestamp": strconv.FormatInt(l.FirstReceived.UnixMilli(), 10),
+		"SentTimestamp":                    strconv.FormatInt(l.Sent.UnixMilli(), 10),
+		"SenderId":                         cmp.Or(extension(extensionSender), account),
+		"MessageGroupId":                   l.Event.OrderKey(),
+		traceAttribute:                     extension(extensionTrace),
+	}
+	if c.queue.FIFO() {
+		all["SequenceNumber"], all["MessageDeduplicationId"] = sequenceNumber(l.Position), cmp.Or(extension(extensionDedup), l.ID)
+	}
+	if from := extension(event.ExtensionFrom); from != "" {
+		all["DeadLetterQueueSourceArn"] = c.arn(from)
+	}
+	maps.DeleteFunc(all, func(name, value string) bool { return value == "" || !asked(names, name) })
+	return all
+}
+
+func (c *call) acknowledge(ctx context.Context, entries []entry) ([]entryResult, error) {
+	return c.settle(ctx, entries, true)
+}
+
+func (c *call) changeLease(ctx context.Context, entries []entry) ([]entryResult, error) {
+	return c.settle(ctx, entries, false)
+}
+
+// settle takes a missing VisibilityTimeout for 0, because some SDKs leave a zero out.
+func (c *call) settle(ctx context.Context, entries []entry, acknowledge bool) ([]entryResult, error) {
+	results, all := make([]entryResult, len(entries)), make([]Settlement, 0, len(entries))
+	var valid []*entryResult
+	for i, e := range entries {
+		if results[i].err = checkLease(e.VisibilityTimeout); e.ReceiptHandle == "" {
+			results[i].err = missing("ReceiptHandle")
+		}
+		if results[i].err == nil {
+			all, valid = append(all, Settlement{e.ReceiptHandle, acknowledge, seconds(e.VisibilityTimeout, 0)}), append(valid, &results[i])
+		}
+	}
+	refusals, err := c.engine.Settle(ctx, c.queue, all)
+	for i, refusal := range refusals {
+		switch gone := errors.Is(refusal, ErrNotPending); {
+		case refusal == nil, gone && acknowledge:
+		case errors.Is(refusal, ErrHandle), gone && len(c.Entries) > 0: // clients rely on this oddity of a batch
+			valid[i].err = invalidHandle.Errorf("ReceiptHandle: %v", refusal)
+		default:
+			valid[i].err = InvalidValue.Errorf("ReceiptHandle: %v", refusal)
+		}
+	}
+	return results, err
+}

@@ -1,0 +1,135 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"penstock/event"
+	"penstock/internal/spec"
+)
+
+const (
+	maxMessageBytes = 1 << 20 // also of a batch
+	maxTokenBytes   = 128     // of a group and of a deduplication id
+	traceAttribute  = "AWSTraceHeader"
+)
+
+func (e *entry) size() int { return len(e.MessageBody) + e.MessageAttributes.size() }
+
+// send commits the valid entries in one request.
+func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error) {
+	results, events := make([]entryResult, len(entries)), make([]event.Event, 0, len(entries))
+	var valid []*entryResult
+	for i := range entries {
+		m, r := &entries[i], &results[i]
+		if r.err = cmp.Or(c.checkContent(m), c.checkOrder(m)); r.err != nil {
+			continue
+		}
+		body := []byte(m.MessageBody)
+		r.MD5OfMessageBody, r.MD5OfMessageAttributes = md5Of(body), m.MessageAttributes.digest()
+		r.MD5OfMessageSystemAttributes = m.MessageSystemAttributes.digest()
+		events, valid = append(events, c.eventOf(m, body, r)), append(valid, r)
+	}
+	if len(events) == 0 {
+		return results, nil
+	}
+	event.AddTrace(events, c.trace)
+	sent, err := c.engine.Send(ctx, c.queue, events)
+	for i, s := range sent {
+		if valid[i].MessageID, valid[i].err = s.ID, s.Refusal; c.queue.FIFO() {
+			valid[i].SequenceNumber = sequenceNumber(s.Position)
+		}
+	}
+	return results, err
+}
+
+func (c *call) checkContent(m *entry) error {
+	most, _ := strconv.Atoi(c.queue.stored(maximumSize))
+	switch at := forbiddenAt(m.MessageBody); {
+	case m.MessageBody == "":
+		return missing("MessageBody")
+	case at >= 0:
+		return invalidContents.Errorf("MessageBody: byte %d is %s", at, forbiddenText)
+	case m.size() > most:
+		return InvalidValue.Errorf("MessageBody: %d bytes with the attributes, more than the queue's limit of %d", m.size(), most)
+	}
+	for name, a := range m.MessageSystemAttributes {
+		if name != traceAttribute || a.DataType != "String" || a.problem(name) != "" || !event.FitsAttribute(a.StringValue) {
+			return InvalidValue.Errorf("MessageSystemAttributes[%.256q]: want only %s, a printable String of at most %d bytes",
+				name, traceAttribute, event.MaxAttributeBytes)
+		}
+	}
+	return m.MessageAttributes.check()
+}
+
+// checkOrder checks the parameters that depend on the sort of queue.
+func (c *call) checkOrder(m *entry) error {
+	switch fifo := c.queue.FIFO(); {
+	case fifo && m.MessageGroupID == "":
+		return missing("MessageGroupId")
+	case fifo && m.MessageDeduplicationID == "" && c.queue.stored(contentBased) != "true":
+		return InvalidValue.Errorf("MessageDeduplicationId: is required, because the queue has no ContentBasedDeduplication")
+	case !fifo && m.MessageDeduplicationID != "":
+		return InvalidValue.Errorf("MessageDeduplicationId: only a FIFO queue takes one")
+	case c.queue.Channel.Order != spec.OrderNone && m.DelaySeconds != nil && *m.DelaySeconds != 0:
+		return InvalidValue.Errorf("DelaySeconds: a queue that keeps order has one delay for all messages")
+	}
+	return cmp.Or(checkToken("MessageGroupId", m.MessageGroupID), checkToken("MessageDeduplicationId", m.MessageDeduplicationID),
+		within("DelaySeconds", m.DelaySeconds, 0, int(spec.MaxDelay.Seconds())))
+}
+
+func checkToken(parameter, value string) error {
+	if len(value) > maxTokenBytes || strings.ContainsFunc(value, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return InvalidValue.Errorf("%s: %.128q is not 1 to %d letters, digits and punctuation marks", parameter, value, maxTokenBytes)
+	}
+	return nil
+}
+
+// eventOf addresses the event to the queue, so that a worker's retry does not fire the channel's webhooks.
+func (c *call) eventOf(m *entry, body []byte, digests *entryResult) event.Event {
+	e := event.Event{Source: c.queue.Channel.Source, Type: c.queue.Channel.Type, Extensions: make([]event.Extension, 0, 3)}
+	e.SetServerTime(time.Now())
+	e.SetKey(m.MessageGroupID)
+	e.SetOwn(event.ExtensionQueue, c.queue.Emitter.Name)
+	e.SetOwn(event.ExtensionDelay, strconv.Itoa(wholeSeconds(spec.Duration(seconds(m.DelaySeconds, c.queue.Delay)))))
+	e.SetOwn(extensionSender, c.Caller)
+	e.SetOwn(extensionTrace, m.MessageSystemAttributes[traceAttribute].StringValue)
+	pack(&e, body, m.MessageAttributes)
+	c.identify(&e, m, digests)
+	return e
+}
+
+// identify sets the id by which the channel finds duplicates. On a standard queue those are the repeats of an SDK after
+// an unknown result. The content counts too, so a client that never changes its header loses no other message.
+func (c *call) identify(e *event.Event, m *entry, digests *entryResult) {
+	switch {
+	case c.queue.FIFO():
+		if e.ID = m.MessageDeduplicationID; e.ID == "" {
+			e.ID = hashOf([]byte(m.MessageBody))
+		}
+		e.SetOwn(extensionDedup, e.ID)
+		if c.queue.stored(dedupScope) == "messageGroup" {
+			e.ID = m.MessageGroupID + " " + e.ID
+		}
+	case c.invocation != "" && len(c.queue.Channel.IDFrom) == 0:
+		parts := []string{c.Caller, c.invocation, m.ID, m.MessageGroupID, digests.MD5OfMessageBody, digests.MD5OfMessageAttributes}
+		e.ID = hashOf([]byte(strings.Join(parts, "\n")))[:32]
+	default:
+		e.ID, e.ServerID = uuid.NewString(), true
+	}
+}
+
+// seconds returns an optional parameter, or else the queue's value.
+func seconds(value *int, otherwise spec.Duration) time.Duration {
+	if value == nil {
+		return otherwise.Duration()
+	}
+	return time.Duration(*value) * time.Second
+}
+
+func wholeSeconds(d spec.Duration) int { return int((d.Duration() + time.Second - 1) / time.Second) }

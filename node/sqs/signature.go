@@ -1,0 +1,135 @@
+package sqs
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Signature is the claim in a request's Authorization header, by AWS Signature Version 4.
+type Signature struct {
+	KeyID, Region string
+
+	scope   string // DATE/REGION/sqs/aws4_request
+	headers string // the signed ones, separated by semicolons
+	mac     string
+}
+
+const (
+	algorithm  = "AWS4-HMAC-SHA256"
+	dateLayout = "20060102T150405Z"
+	// maxSkew is also the time for which an eavesdropper can repeat a request.
+	maxSkew        = 15 * time.Minute
+	maxRegionBytes = 64
+)
+
+// ParseSignature reads the header, and proves nothing.
+func ParseSignature(r *http.Request) (s Signature, _ error) {
+	header := r.Header["Authorization"]
+	if len(header) == 0 {
+		return s, unsigned.Errorf("sign the request with an access key, in the Authorization header; see penstock token new --access-key")
+	}
+	fields, ok := strings.CutPrefix(header[0], algorithm+" ")
+	for field := range strings.SplitSeq(fields, ",") {
+		switch name, value, _ := strings.Cut(strings.TrimSpace(field), "="); name {
+		case "Credential":
+			s.KeyID, s.scope, _ = strings.Cut(value, "/")
+		case "SignedHeaders":
+			s.headers = value
+		case "Signature":
+			s.mac = value
+		}
+	}
+	scope := strings.SplitN(s.scope, "/", 3)
+	if !ok || len(header) > 1 || len(scope) < 3 || len(scope[1]) > maxRegionBytes || scope[2] != "sqs/aws4_request" {
+		return Signature{}, incomplete.Errorf("Authorization: want one header, %s Credential=KEY/DATE/REGION/sqs/aws4_request, SignedHeaders=..., Signature=...", algorithm)
+	}
+	s.Region = scope[1]
+	return s, nil
+}
+
+// Verify returns nil if the holder of the secret has signed this request with this body, at about this time.
+func (s Signature) Verify(secret string, r *http.Request, body []byte, now time.Time) error {
+	stamp := r.Header.Get("X-Amz-Date")
+	signed, err := time.Parse(dateLayout, stamp)
+	switch {
+	case err != nil || !strings.HasPrefix(s.scope, stamp[:8]+"/"):
+		return incomplete.Errorf("X-Amz-Date: %.32q is not a time such as %s, on the day of the credential", stamp, dateLayout)
+	case now.Sub(signed).Abs() > maxSkew:
+		return badSignature.Errorf("Signature expired: %s is more than 15 minutes from this node's time, %s", stamp, now.UTC().Format(dateLayout))
+	}
+	request, err := s.canonical(r, body)
+	if err != nil {
+		return err
+	}
+	key := []byte("AWS4" + secret)
+	for part := range strings.SplitSeq(s.scope, "/") {
+		key = mac(key, part)
+	}
+	want := mac(key, algorithm+"\n"+stamp+"\n"+s.scope+"\n"+hashOf(request))
+	if !hmac.Equal(hex.AppendEncode(nil, want), []byte(s.mac)) {
+		return badSignature.Errorf("the signature does not match; check the secret, and that no proxy changes the host, the path or a signed header")
+	}
+	return nil
+}
+
+// canonical returns the text that the client has signed. The names must ascend, so none can multiply a large header.
+func (s Signature) canonical(r *http.Request, body []byte) ([]byte, error) {
+	query, err := canonicalQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, err
+	}
+	path := strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/")
+	text := append(make([]byte, 0, 512), r.Method+"\n"+path+"\n"+query+"\n"...)
+	previous, host, target := "", false, !speaksJSON(r)
+	for name := range strings.SplitSeq(s.headers, ";") {
+		if name <= previous || name != strings.ToLower(name) {
+			return nil, incomplete.Errorf("SignedHeaders: want distinct names in lower case, sorted")
+		}
+		value := strings.Join(r.Header.Values(name), ",")
+		if name == "host" {
+			value, host = r.Host, true
+		}
+		if strings.Contains(value, "  ") {
+			value = strings.Join(strings.Fields(value), " ")
+		}
+		text = append(append(append(append(text, name...), ':'), value...), '\n')
+		previous, target = name, target || name == "x-amz-target"
+	}
+	if !host || !target {
+		return nil, incomplete.Errorf("SignedHeaders: must have host, and x-amz-target if the request has that header")
+	}
+	return append(text, "\n"+s.headers+"\n"+hashOf(body)...), nil
+}
+
+func canonicalQuery(raw string) (string, error) {
+	if raw == "" {
+		return "", nil
+	}
+	values, err := parseForm(raw)
+	var pairs []string
+	for name, value := range values {
+		pairs = append(pairs, escape(name)+"\x00"+escape(value)) // the 0 sorts a name before its longer neighbours
+	}
+	slices.Sort(pairs)
+	return strings.ReplaceAll(strings.Join(pairs, "&"), "\x00", "="), err
+}
+
+func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
+
+func hashOf(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:])
+}
+
+func mac(key []byte, text string) []byte {
+	h := hmac.New(sha256.New, key)
+	h.Write([]byte(text))
+	return h.Sum(nil)
+}

@@ -1,0 +1,172 @@
+package sqs
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"encoding/xml"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/internal/spec"
+)
+
+// echo has every queue but "new", and offers all that was sent. It checks what a real engine relies on.
+type echo struct {
+	t    *testing.T
+	sent []Leased
+}
+
+func (*echo) Queue(_ context.Context, name string, _ Use) (Queue, error) {
+	if strings.HasPrefix(name, "new") {
+		return Queue{}, NoQueue.Errorf("none")
+	}
+	q := newQueue(name).draft()
+	q.Channel.ApplyDefaults()
+	return q, nil
+}
+
+func (*echo) Queues(context.Context) ([]Queue, error) {
+	return []Queue{newQueue("b"), newQueue("a")}, nil
+}
+func (*echo) Delete(context.Context, Queue) error          { return nil }
+func (*echo) Purge(context.Context, Queue) error           { return nil }
+func (*echo) Count(context.Context, Queue) (Counts, error) { return Counts{}, nil }
+
+func (e *echo) Put(_ context.Context, c *spec.Channel, _ uint64) error {
+	stored, err := spec.ParseStored(c.Canonical())
+	require.NoError(e.t, err)
+	require.NoError(e.t, stored.Validate())
+	return nil
+}
+
+func (e *echo) Send(_ context.Context, _ Queue, events []event.Event) ([]Sent, error) {
+	for _, one := range events {
+		_, err := event.ParseStructured(one.AppendStructured(nil)) // as a dead letter
+		require.NoError(e.t, err)
+		stored, err := event.DecodeRecord(one.AppendRecord(nil))
+		require.NoError(e.t, err)
+		e.sent = append(e.sent, Leased{Event: &stored})
+	}
+	return make([]Sent, len(events)), nil
+}
+
+func (e *echo) Receive(_ context.Context, _ Queue, most int, lease, wait time.Duration) ([]Leased, error) {
+	require.True(e.t, most >= 1 && most <= 10 && lease >= 0 && lease <= spec.MaxLease && wait >= 0 && wait <= spec.MaxWait)
+	return e.sent, nil
+}
+
+func (*echo) Settle(_ context.Context, _ Queue, all []Settlement) ([]error, error) {
+	return make([]error, len(all)), nil
+}
+
+func post(target string) *http.Request {
+	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/0/q"}, Header: http.Header{}}
+	if target != "" {
+		r.Header.Set(targetHeader, "AmazonSQS."+target)
+	}
+	return r
+}
+
+// serve speaks Query if target is empty. It wants a well-formed answer, and no fault of the server.
+func (e *echo) serve(target, body string, out any) (status int) {
+	var a Answer
+	q, err := Decode(post(target), []byte(body))
+	if a.Err = err; err == nil {
+		q.Caller, a.Action = "test", q.Action
+		a.Result, a.Err = q.Do(e.t.Context(), e)
+	}
+	var text bytes.Buffer
+	status = Encode(&text, http.Header{}, post(target), a)
+	require.Less(e.t, status, 500, text.String())
+	if target == "" {
+		require.NoError(e.t, xml.Unmarshal(text.Bytes(), out), text.String())
+	} else {
+		require.NoError(e.t, json.Unmarshal(text.Bytes(), out))
+	}
+	return status
+}
+
+// twins are the same requests in both dialects.
+var twins = []struct{ action, json, query string }{
+	{"SendMessageBatch", `{"Entries":[{"Id":"a","MessageBody":"\ud83d\ude00 \\ud800","DelaySeconds":1},{"Id":"b","MessageBody":"b","MessageAttributes":{"k":{"DataType":"Binary","BinaryValue":"AA=="}}}]}`,
+		strings.ReplaceAll("#10.Id=b&#10.MessageBody=b&#2.Id=a&#2.MessageBody=😀+%5Cud800&#2.DelaySeconds=1&#10.MessageAttribute.1.Name=k"+
+			"&#10.MessageAttribute.1.Value.DataType=Binary&#10.MessageAttribute.1.Value.BinaryValue=AA%3D%3D", "#", "SendMessageBatchRequestEntry.")},
+	{"SendMessage", `{"QueueUrl":"q.fifo","MessageBody":"{}","MessageGroupId":"g","MessageDeduplicationId":"d"}`, "QueueUrl=q.fifo&MessageBody={}&MessageGroupId=g&MessageDeduplicationId=d"},
+	{"CreateQueue", `{"QueueName":"newQ","Attributes":{"RedrivePolicy":"{\"deadLetterTargetArn\":\"arn:a\",\"maxReceiveCount\":2}"},"tags":{"k":""}}`,
+		`QueueName=newQ&Attribute.Name=RedrivePolicy&Attribute.Value={"deadLetterTargetArn":"arn:a","maxReceiveCount":2}&Tag.1.Key=k&Tag.1.Value=`},
+	{"ReceiveMessage", `{"AttributeNames":["All"],"MaxNumberOfMessages":2,"VisibilityTimeout":0}`, "AttributeName.1=All&MaxNumberOfMessages=2&VisibilityTimeout=0&MessageAttributeName="},
+	{"ChangeMessageVisibility", `{"ReceiptHandle":"h","VisibilityTimeout":5}`, "ReceiptHandle=h&VisibilityTimeout=5"},
+	{"GetQueueAttributes", `{"AttributeNames":["All"]}`, "AttributeName.1=All"},
+	{"UntagQueue", `{"TagKeys":["a","b"]}`, "TagKey.1=a&TagKey.2=b"},
+	{"ListQueues", `{"MaxResults":1}`, "MaxResults=1"},
+}
+
+func TestBothDialectsGiveTheSameRequest(t *testing.T) {
+	for _, c := range twins {
+		fromJSON, err := Decode(post(c.action), []byte(c.json))
+		require.NoError(t, err)
+		fromQuery, err := Decode(post(""), []byte("Action="+c.action+"&"+c.query))
+		require.NoError(t, err)
+		require.Equal(t, fromJSON, fromQuery)
+		require.Equal(t, http.StatusOK, (&echo{t: t}).serve(c.action, c.json, &struct{}{}), c.action)
+	}
+}
+
+func FuzzAnyJSONGetsAWellFormedAnswer(f *testing.F) {
+	for _, c := range twins {
+		f.Add(c.action, c.json)
+	}
+	f.Fuzz(func(t *testing.T, action, body string) { (&echo{t: t}).serve(action, body, &struct{}{}) })
+}
+
+func FuzzAnyQueryGetsAWellFormedAnswer(f *testing.F) {
+	for _, c := range twins {
+		f.Add("Action=" + c.action + "&" + c.query)
+	}
+	f.Fuzz(func(t *testing.T, body string) { (&echo{t: t}).serve("", body, &struct{}{}) })
+}
+
+func FuzzAMessageComesBackByteForByte(f *testing.F) {
+	f.Add(" {\"a\":\r\n1} ", "A.b", "<\u0085\n")
+	f.Add("\uFFFD]]>\n", "a", strings.Repeat("x", 5000))
+	f.Fuzz(func(t *testing.T, body, name, value string) {
+		e, form := &echo{t: t}, url.Values{
+			"Action": {"SendMessage"}, "MessageBody": {body},
+			"MessageAttribute.1.Name": {name}, "MessageAttribute.1.Value.DataType": {"String"}, "MessageAttribute.1.Value.StringValue": {value},
+		}
+		if e.serve("", form.Encode(), &struct{}{}) != http.StatusOK {
+			require.True(t, body == "" || value == "" || forbiddenAt(body+" "+value) >= 0 || name != "a" && name != "A.b")
+			return
+		}
+		var out struct {
+			Messages []receivedMessage
+			Body     string `xml:"ReceiveMessageResult>Message>Body"`
+			Value    string `xml:"ReceiveMessageResult>Message>MessageAttribute>Value>StringValue"`
+		}
+		e.serve("", "Action=ReceiveMessage&MessageAttributeName.1=All", &out)
+		e.serve("ReceiveMessage", `{"MessageAttributeNames":[".*"]}`, &out)
+		m := out.Messages[0]
+		require.Equal(t, []string{body, body, value, value}, []string{out.Body, m.Body, out.Value, m.MessageAttributes[name].StringValue})
+	})
+}
+
+func TestTheDigestOfAttributesIsThatOfSQS(t *testing.T) {
+	require.Equal(t, "ae7155c6026991b6d54b11589678bf9c", messageAttributes{"Foo": {DataType: "String", StringValue: "Bar"}}.digest())
+}
+
+func TestDataThatABodyCannotHoldArrivesAsAWholeEvent(t *testing.T) {
+	for data, kind := range map[string]event.DataKind{"\xff": event.DataBinary, "\x01\uFFFF": event.DataText} {
+		body := bodyOf(event.Event{ID: "i", Source: "s", Type: "t", DataContentType: "text/plain", Data: []byte(data), DataKind: kind}, spec.BodyData)
+		require.Negative(t, forbiddenAt(string(body)))
+		e, err := event.ParseStructured(body)
+		require.NoError(t, err)
+		require.Equal(t, data, string(e.Data))
+	}
+}

@@ -1,0 +1,165 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/sqsclient"
+)
+
+func TestEachRoleMayDoOnlyItsActions(t *testing.T) {
+	withQueues(t, 3, func(t *testing.T, q queues) {
+		q.declare("", "")
+		q.on("other").must("CreateQueue", nil)
+		q.send("a")
+		in := handleOf(q.gets(0, "a")[0], 0)
+		in["MessageBody"] = "b"
+		for action, allowed := range map[string]string{
+			"SendMessage": "producer", "ReceiveMessage": "aworkerkey", "DeleteMessage": "aworkerkey", "PurgeQueue": "operator",
+			"GetQueueUrl": "aworkerkey producer operator onesource", "CreateQueue": "aworkerkey producer operator onesource",
+		} {
+			for i, key := range []string{"aworkerkey", "producer", "consumer", "operator", "onesource"} {
+				caller := q.at(i % 3).as(key)
+				if strings.Contains(allowed, key) {
+					caller.must(action, in)
+				} else {
+					caller.refuses("AccessDenied", action, in)
+				}
+				if key != "operator" {
+					caller.on("other").refuses("AccessDenied", action, in)
+					caller.on("none").refuses("AccessDenied", action, in)
+				}
+			}
+		}
+		for _, action := range []string{"DeleteQueue", "SetQueueAttributes"} {
+			in := params{"Attributes": params{"DelaySeconds": "1"}}
+			q.as("operator").on("other").refuses("AccessDenied", action, in)
+			q.refuses("channel apply", action, in)
+		}
+		q.as("withquota").on("new").refuses("AccessDenied", "CreateQueue", nil)
+		q.as("unknownkey").refuses("InvalidClientTokenId", "ListQueues", nil)
+		require.Equal(t, []string{q.URL + "/000000000000/q"}, q.as("aworkerkey").must("ListQueues", nil).QueueURLs)
+		q.nodes[0].token = sqsclient.Secret
+		status, _ := q.nodes[0].request("GET", "/v1/channels", "", nil)
+		require.Equal(t, 401, status, "a secret is no token")
+	})
+}
+
+func TestAQuotaLimitsSendsAndReceivesButNoAcknowledgement(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", "")
+		q.send("a", "b", "c")
+		limited := q.as("withquota")
+		held := limited.gets(30, "a", "b", "c")
+		limited.refuses("RequestThrottled", "ReceiveMessage", nil)
+		limited.refuses("RequestThrottled", "SendMessage", params{"MessageBody": "d"})
+		limited.ack(held...)
+	})
+}
+
+func TestAHandleWorksOnlyAtTheQueueThatMadeIt(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		first := func(q queues) params {
+			q.must("CreateQueue", nil)
+			q.send("a")
+			return handleOf(q.gets(30, "a")[0], 0)
+		}
+		old, foreign := first(q), first(q.on("Q"))
+		q.must("DeleteQueue", nil)
+		first(q)
+		q.refuses("ReceiptHandleIsInvalid", "DeleteMessage", old)
+		q.refuses("ReceiptHandleIsInvalid", "DeleteMessage", foreign)
+		require.Equal(t, "0 1 0", q.counts())
+	})
+}
+
+func TestARepeatedSendIsStoredOnce(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.must("CreateQueue", nil)
+		q.Invocation = "the same"
+		require.Equal(t, q.must("SendMessage", params{"MessageBody": "a"}).MessageID, q.must("SendMessage", params{"MessageBody": "a"}).MessageID)
+		q.must("SendMessage", params{"MessageBody": "b"})
+		q.gets(30, "a", "b")
+
+		fifo := q.on("q.fifo")
+		fifo.must("CreateQueue", params{"Attributes": params{"FifoQueue": "true", "DeduplicationScope": "messageGroup", "DelaySeconds": "1"}})
+		for _, body := range []string{"a1", "a2", "b1"} {
+			fifo.must("SendMessage", params{"MessageBody": body, "MessageGroupId": body[:1], "MessageDeduplicationId": "x"})
+		}
+		require.Equal(t, "0 0 2", fifo.counts())
+		time.Sleep(time.Second)
+		fifo.gets(30, "a1", "b1")
+	})
+}
+
+func TestABadEntryOfABatchFailsAlone(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare(`"schema":{"type":"integer"}`, "")
+		var entries []params
+		for i, body := range []any{"1", "{}", "\x01", "2", json.RawMessage(`"\ud800"`), "", "[]"} {
+			entries = append(entries, params{"Id": fmt.Sprint(i), "MessageBody": body})
+		}
+		var failed []string
+		for _, f := range q.must("SendMessageBatch", params{"Entries": entries}).Failed {
+			failed = append(failed, f.ID+" "+f.Code)
+		}
+		require.Equal(t, []string{"1 InvalidParameterValue", "2 InvalidMessageContents", "4 InvalidMessageContents", "5 MissingParameter", "6 InvalidParameterValue"}, failed)
+		q.gets(1, "1", "2")
+	})
+}
+
+func TestADrainingQueueTakesNoMessage(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", "")
+		q.send("a")
+		q.declare("", `"draining":true`)
+		q.refuses("draining", "SendMessage", params{"MessageBody": "b"})
+		q.gets(1, "a")
+	})
+}
+
+func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", `"queue":{"name":"declared"}`)
+		q.must("CreateQueue", params{"tags": params{"a": "b"}})
+		require.Equal(t, map[string]string{"a": "b"}, q.must("ListQueueTags", nil).Tags)
+		set := func(name, value string) params { return params{"Attributes": params{name: value}} }
+		entries := func(n int, id, body string) params {
+			return params{"Entries": slices.Repeat([]params{{"Id": id, "MessageBody": body}}, n)}
+		}
+		tooLong := strings.Repeat("x", 1<<20+1)
+		for _, c := range []struct {
+			want, action string
+			in           params
+		}{
+			{"QueueAlreadyExists", "CreateQueue", set("VisibilityTimeout", "31")},
+			{"the channel c exists", "CreateQueue", params{"QueueName": "c"}},
+			{"FifoQueue is true", "CreateQueue", params{"QueueName": "x.fifo"}},
+			{"InvalidAttributeName", "SetQueueAttributes", set("QueueArn", "x")},
+			{"from 0 to 900", "SetQueueAttributes", set("DelaySeconds", "901")},
+			{"KMS", "SetQueueAttributes", set("KmsMasterKeyId", "alias/x")},
+			{"cannot deny", "SetQueueAttributes", set("Policy", `{"Statement":[{"Effect":"Deny"}]}`)},
+			{"must exist", "SetQueueAttributes", set("RedrivePolicy", `{"deadLetterTargetArn":"arn:none","maxReceiveCount":1}`)},
+			{"NonExistentQueue", "ReceiveMessage", params{"QueueUrl": "none"}},
+			{"WaitTimeSeconds: 21 is not between 0 and 20", "ReceiveMessage", params{"WaitTimeSeconds": 21}},
+			{"limit of 1048576", "SendMessage", params{"MessageBody": tooLong}},
+			{"only a FIFO", "SendMessage", params{"MessageBody": "a", "MessageDeduplicationId": "x"}},
+			{"EmptyBatchRequest", "SendMessageBatch", nil},
+			{"TooManyEntriesInBatchRequest", "SendMessageBatch", entries(11, "a", "a")},
+			{"BatchEntryIdsNotDistinct", "SendMessageBatch", entries(2, "a", "a")},
+			{"InvalidBatchEntryId", "SendMessageBatch", entries(1, "a b", "a")},
+			{"BatchRequestTooLong", "SendMessageBatch", entries(1, "a", tooLong)},
+			{"more than 2000 values", "SendMessageBatch", entries(1000, "a", "a")},
+			{"UnsupportedOperation", "AddPermission", nil},
+			{"InvalidAction", "Publish", nil},
+		} {
+			q.refuses(c.want, c.action, c.in)
+		}
+	})
+}
