@@ -15,6 +15,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/tool/load"
 )
 
@@ -25,6 +26,7 @@ type penstock struct {
 	tls      *tls.Config // trusts them
 	env      []string    // further variables of the nodes
 	handicap handicap
+	sqs      []string // the nodes' SQS ports, if they have any; they then want the credentials of package sqsclient
 
 	proxies []net.Listener
 	http    []string
@@ -58,8 +60,10 @@ func (p *penstock) start(dir string) error {
 		return err
 	}
 	p.http = nil
-	for _, n := range nodes {
-		n.Env = p.env
+	for i, n := range nodes {
+		if n.Env = p.env; p.sqs != nil {
+			n.Env = append([]string{"PENSTOCK_NODE_SQS=" + p.sqs[i]}, p.env...)
+		}
 		if p.handicap.roundTrip > 0 {
 			proxy, err := delayTo(n.Raft, p.handicap.roundTrip)
 			if err != nil {
@@ -85,7 +89,11 @@ func (p *penstock) command(ctx context.Context, args ...string) *exec.Cmd {
 	if p.tlsDir != "" {
 		flags = append(flags, "--ca", p.caFile())
 	}
-	return exec.CommandContext(ctx, p.binary, append(flags, args...)...)
+	cmd := exec.CommandContext(ctx, p.binary, append(flags, args...)...)
+	if p.sqs != nil {
+		cmd.Env = append(os.Environ(), "PENSTOCK_TOKEN="+sqsclient.Token)
+	}
+	return cmd
 }
 
 func (p *penstock) processes() []*launch.Process { return p.nodes }

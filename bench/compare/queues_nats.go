@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
+)
+
+// natsQueue is a work queue with three replicas and one pull consumer.
+type natsQueue struct {
+	*natsSystem
+	streams   []jetstream.JetStream // by worker
+	consumers []jetstream.Consumer
+}
+
+func rivalQueue(ctx context.Context, o options, n note) error {
+	q := &natsQueue{natsSystem: &natsSystem{always: true}}
+	return withCluster(o, q.natsSystem, func() error {
+		for worker := range 64 {
+			nc, err := nats.Connect("nats://"+q.clients[worker%3], nats.DontRandomize())
+			if err != nil {
+				return err
+			}
+			defer nc.Close()
+			if err := eventually(time.Minute, "a work queue", func() error { return q.join(ctx, nc) }); err != nil {
+				return err
+			}
+		}
+		return measureQueue(ctx, o, q, n)
+	})
+}
+
+func (q *natsQueue) join(ctx context.Context, nc *nats.Conn) error {
+	js, err := jetstream.New(nc)
+	if err == nil && q.streams == nil {
+		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "work", Replicas: 3, Retention: jetstream.WorkQueuePolicy})
+	}
+	if err == nil && q.streams == nil {
+		_, err = js.CreateConsumer(ctx, "work", jetstream.ConsumerConfig{Durable: "workers"})
+	}
+	if err != nil {
+		return err
+	}
+	c, err := js.Consumer(ctx, "work", "workers")
+	if err == nil {
+		q.streams, q.consumers = append(q.streams, js), append(q.consumers, c)
+	}
+	return err
+}
+
+func (q *natsQueue) send(ctx context.Context, worker int, bodies [][]byte) error {
+	var all errgroup.Group
+	for _, body := range bodies {
+		all.Go(func() error {
+			_, err := q.streams[worker].Publish(ctx, "work", body)
+			return err
+		})
+	}
+	return all.Wait()
+}
+
+func (q *natsQueue) work(ctx context.Context, worker, most int) (got int, _ error) {
+	batch, err := q.consumers[worker].Fetch(most)
+	if err != nil {
+		return 0, err
+	}
+	var all errgroup.Group
+	for m := range batch.Messages() {
+		got++
+		all.Go(func() error { return m.DoubleAck(ctx) })
+	}
+	return got, errors.Join(all.Wait(), batch.Error())
+}

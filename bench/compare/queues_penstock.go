@@ -1,0 +1,104 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+
+	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/sqsclient"
+)
+
+const (
+	withoutPolls = "ingest on another channel: p99 ms"
+	besidePolls  = "the same beside 3,000 long polls: p99 ms"
+	toPoll       = "from a send to one of those polls: p99 ms"
+)
+
+// sqsQueue is a standard queue from CreateQueue. Its requests are signed, and marked as those of an SDK are.
+type sqsQueue struct {
+	*penstock
+	web *http.Client
+}
+
+func ownQueue(ctx context.Context, o options, n note) error {
+	tokens, err := sqsclient.WriteTokens(o.dir, nil)
+	if err != nil {
+		return err
+	}
+	q := sqsQueue{&penstock{binary: o.binary, env: []string{"PENSTOCK_AUTH_TOKENS=" + tokens}}, &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}}
+	defer q.web.CloseIdleConnections()
+	if q.sqs, err = launch.FreeAddrs(3); err != nil {
+		return err
+	}
+	return withCluster(o, q.penstock, func() error {
+		if _, err := q.at(0).Call(ctx, "CreateQueue", nil); err != nil {
+			return err
+		}
+		if err := measureQueue(ctx, o, q, n); err != nil {
+			return err
+		}
+		return q.idlePolls(ctx, o, n)
+	})
+}
+
+func (q sqsQueue) at(worker int) sqsclient.Client {
+	return sqsclient.Client{HTTP: q.web, URL: "http://" + q.sqs[worker%3], Queue: "work"}
+}
+
+func (q sqsQueue) send(ctx context.Context, worker int, bodies [][]byte) error {
+	return q.at(worker).Each(ctx, "SendMessage", len(bodies), func(i int) sqsclient.In { return sqsclient.In{"MessageBody": string(bodies[i])} })
+}
+
+func (q sqsQueue) work(ctx context.Context, worker, most int) (int, error) {
+	out, err := q.at(worker).Call(ctx, "ReceiveMessage", sqsclient.In{"MaxNumberOfMessages": most, "WaitTimeSeconds": 20})
+	return len(out.Messages), errors.Join(err, q.at(worker).Delete(ctx, out.Messages...))
+}
+
+// idlePolls fails if any request is refused. The polls end at different times, and are then made again.
+func (q sqsQueue) idlePolls(ctx context.Context, o options, n note) error {
+	alone, err := measureWarm(ctx, o, q.penstock, oneRequest)
+	if err != nil {
+		return err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	var polls sync.WaitGroup
+	defer polls.Wait()
+	defer stop(nil)
+	const messages = 300
+	got := make(chan struct{}, messages)
+	for i := range 3000 {
+		time.Sleep(300 * time.Microsecond)
+		polls.Go(func() { stop(q.poll(ctx, i, got)) })
+	}
+	beside, err := measureWarm(ctx, o, q.penstock, oneRequest)
+	times, _ := timesOf(messages, func(i int) error {
+		if err := q.send(ctx, i, [][]byte{[]byte("hello")}); err != nil {
+			stop(err)
+		}
+		select {
+		case <-got:
+		case <-ctx.Done():
+		}
+		return ctx.Err()
+	})
+	n(withoutPolls, alone.p99)
+	n(besidePolls, beside.p99)
+	n(toPoll, times[len(times)*99/100])
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+func (q sqsQueue) poll(ctx context.Context, worker int, got chan<- struct{}) error {
+	for wait := 1 + worker%20; ; wait = 20 {
+		out, err := q.at(worker).Call(ctx, "ReceiveMessage", sqsclient.In{"WaitTimeSeconds": wait, "VisibilityTimeout": 3600})
+		if err != nil {
+			return err
+		}
+		if len(out.Messages) > 0 {
+			got <- struct{}{}
+		}
+	}
+}
