@@ -19,7 +19,7 @@ func (r *runner) startReads(now time.Time) {
 
 // wantsMore reports whether the starter needs another batch, and the memory has room for it.
 func (r *runner) wantsMore() bool {
-	return !r.memory.full() && !r.letters.blocks() && r.starter.wantsMore() && r.hasRoom()
+	return !r.memory.full() && (!r.letters.blocks() && r.starter.wantsMore() || r.starter.mustRead()) && r.hasRoom()
 }
 
 // readMore reads the next batch if there is room for it.

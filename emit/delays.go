@@ -37,7 +37,9 @@ func (r *runner) tryDelay(b *Batch) bool {
 	}
 	delay := DelayOf(&d.Event, r.cfg.Emitter.Queue, r.cfg.Order)
 	due := d.Accepted + int64(delay)
-	if behind := ordered && len(r.delays.heap) > 0; delay == 0 || due <= r.cfg.Now().UnixNano() && !behind {
+	// A search for a leased event must pass as many delayed ones as the Run that leased it, even if they are due by now.
+	keep := ordered && len(r.delays.heap) > 0 || r.starter.mustRead()
+	if !keep && (delay == 0 || due <= r.cfg.Now().UnixNano()) {
 		return false
 	}
 	next := delayed{due: due, accepted: d.Accepted, seq: d.Seq, key: d.OrderKey, position: d.Position, bytes: weight(b.Deliveries)}

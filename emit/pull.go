@@ -93,15 +93,14 @@ func newPull(r *runner) *pull {
 	}
 }
 
-// A long run of blocked events is passed only for a worker who would otherwise get nothing.
+func (p *pull) mustRead() bool { return slices.ContainsFunc(p.calls, p.unread) }
+
+// A long run of blocked events is passed only once workers are busy with what blocks it, and have little else to do.
 func (p *pull) wantsMore() bool {
-	if slices.ContainsFunc(p.calls, p.unread) {
-		return true
-	}
 	if n := p.fresh.Len(); n >= readyAhead || n >= MaxReceive && p.memory.loaded >= readyBytes {
 		return false
 	}
-	return p.counts[blocked] < ownRoom/2 || p.counts[ready] == 0 && len(p.calls)+len(p.watchers) > 0
+	return p.counts[blocked] < ownRoom/2 || p.fresh.Len() < MaxReceive && p.deferred() > 0
 }
 
 func (p *pull) enter(bs *batchState, prior Prior) {
@@ -231,7 +230,9 @@ func (p *pull) forget(bs *batchState) {
 	}
 }
 
-func (p *pull) deferred() int { return p.counts[leased] + p.returned.Len() + p.counts[parked] }
+func (p *pull) deferred() int {
+	return p.counts[leased] + p.returned.Len() + p.counts[spent] + p.counts[parked]
+}
 
 // conclude queues a final outcome that needs no payload.
 func (p *pull) conclude(m *message, kind delivery.Kind, reason string) {

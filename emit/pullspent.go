@@ -23,8 +23,11 @@ func (p *pull) usedUp(m *message) bool {
 	return most > 0 && m.attempts >= most
 }
 
-// giveUp starts to take the spent events out of the queue.
+// giveUp starts to take the spent events out of the queue. A pause keeps them, so that an operator can allow more attempts.
 func (p *pull) giveUp(now time.Time) {
+	if p.cfg.Paused {
+		return
+	}
 	if now.Before(p.giveUpAt) {
 		p.wakeBy(p.giveUpAt)
 		return

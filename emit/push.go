@@ -92,3 +92,5 @@ func (r push) describe(s *Status, now time.Time) {
 		s.NextAttempt = inCluster(next)
 	}
 }
+
+func (push) mustRead() bool { return false }

@@ -18,7 +18,8 @@ type QueueDeps interface {
 	PendingAfter(seq uint64) bool
 	// MayLease reports whether the replicated state has room for the leases of further events.
 	MayLease() bool
-	// Redrive commits a copy of the event to the queue that queue.redrive names. A repeat adds no second copy.
+	// Redrive commits a copy of the event to the queue that queue.redrive names. Within the dedup window of
+	// that queue, a repeat adds no second copy.
 	Redrive(ctx context.Context, b *Batch) error
 }
 
@@ -27,6 +28,8 @@ var (
 	ErrNotServing = errors.New("the queue is not served on this node now")
 	// ErrTooManyLeases means that the queue can lease no further event until workers acknowledge some.
 	ErrTooManyLeases = errors.New("the queue has its share of the room for leased and delayed events")
+	// ErrUnreadable means that events were leased but could not be read. A repeat would use up the attempts of more.
+	ErrUnreadable = errors.New("the queue's owner cannot read the events that it has leased")
 	// ErrNoQueue means that a queue does not exist, or takes no new events.
 	ErrNoQueue = errors.New("no such queue")
 )
@@ -103,7 +106,7 @@ func withEvents(leases []Received, deps QueueDeps) (got []Received, failure erro
 		if l.Event == nil {
 			b, err := deps.Load(l.Seq, l.Position)
 			if err != nil {
-				failure = fmt.Errorf("read the leased event at %s: %w", l.Position, err)
+				failure = fmt.Errorf("%w: %s: %w", ErrUnreadable, l.Position, err)
 				continue
 			}
 			l.Event = &b.Deliveries[0].Event

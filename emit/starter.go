@@ -7,6 +7,8 @@ import "time"
 type starter interface {
 	// wantsMore reports whether the runner should read further batches.
 	wantsMore() bool
+	// mustRead reports whether a caller waits for a batch that has not been read yet.
+	mustRead() bool
 	// enter takes a batch that the runner has begun to track. If a lane blocks it, the runner adds it to the schedule
 	// once it is free.
 	enter(bs *batchState, prior Prior)

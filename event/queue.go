@@ -19,6 +19,8 @@ const (
 	ExtensionSent      = ExtensionQueue + "sent"
 	// ExtensionFrom names the queue whose redrive has made the copy.
 	ExtensionFrom = ExtensionQueue + "from"
+	// ExtensionReplay marks the copy of a replay. The replay of a range leaves it out, or each would double the last.
+	ExtensionReplay = ExtensionQueue + "replay"
 )
 
 // maxStoredExtensions leaves room for a queue's extensions, so that every event can be copied.

@@ -36,6 +36,9 @@ func (s *state) queueConflict(want *spec.Channel) string {
 			if other := s.queues[w.Queue.Name]; other != nil && other.ch != c {
 				return fmt.Sprintf("channel %s already has a queue with the name %s", other.ch.spec.Name, w.Queue.Name)
 			}
+			if s.redrivesToItself(want, w.Queue) {
+				return fmt.Sprintf("the redrive of the queue %s leads back to it, so a failing event would circle for ever", w.Queue.Name)
+			}
 		}
 		if c == nil {
 			continue
@@ -46,6 +49,21 @@ func (s *state) queueConflict(want *spec.Channel) string {
 		}
 	}
 	return ""
+}
+
+// redrivesToItself follows the redrives from q, as they would be once want is applied.
+func (s *state) redrivesToItself(want *spec.Channel, q *spec.Queue) bool {
+	next := q.Redrive
+	for left := len(s.queues) + len(want.Emitters); left > 0 && next != "" && next != q.Name; left-- {
+		if i := slices.IndexFunc(want.Emitters, func(e spec.Emitter) bool { return e.Queue != nil && e.Queue.Name == next }); i >= 0 {
+			next = want.Emitters[i].Queue.Redrive
+		} else if e := s.queues[next]; e != nil {
+			next = e.spec.Queue.Redrive
+		} else {
+			return false
+		}
+	}
+	return next == q.Name
 }
 
 // QueueConflict returns the reason why a spec would be refused for its queues, or "".

@@ -45,7 +45,7 @@ func hunts() map[mutant.Name]hunt {
 		mutant.VoteNotPersisted:     {[]string{"kill-all", "kill"}, 30 * time.Second, nil, append([]string{"leaders and terms", "reactions"}, lost...)}, // a node refuses a vote that is older than its log
 		mutant.CommitBeforeOwnFsync: {[]string{"power-unsynced"}, 60 * time.Second, unordered, lost},
 		mutant.WallClockLeads:       {[]string{"clocks"}, 40 * time.Second, apart, []string{"cluster time", "dedup windows", "retry budgets"}},
-		mutant.AckBeforeCommit:      {[]string{"partition"}, 50 * time.Second, queues, []string{"queues"}},
+		mutant.AckBeforeCommit:      {[]string{"kill-all", "delay", "fsync-slow", "partition", "partition-oneway", "kill"}, 72 * time.Second, queues, []string{"queues"}}, // a slow commit widens the gap
 		mutant.LeasesForgotten:      {[]string{"restart", "kill"}, 25 * time.Second, queues, []string{"queues"}},
 	}
 }

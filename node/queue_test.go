@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"fmt"
 	"slices"
 	"testing"
@@ -11,6 +13,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/sqsclient"
+	"penstock/internal/testkit/systems"
 	"penstock/node/config"
 )
 
@@ -294,5 +297,71 @@ func TestAHundredReceivesAndAQueueWithoutWorkersAreFindings(t *testing.T) {
 		require.Len(t, e.Findings, 2)
 		require.Equal(t, "queue-waiting", e.Findings[0].Kind)
 		require.Equal(t, "penstock explain "+q.gets(0, "a")[0].MessageID, e.Findings[1].Command)
+	})
+}
+
+func TestAFailingKeyWithALongBacklogDoesNotStarveTheOthers(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare(`"order":"key"`, "")
+		q.send(append(slices.Repeat([]string{"a"}, 2200), "b")...)
+		q.receive(0)
+		time.Sleep(time.Second)
+		q.gets(0, "a", "b")
+	})
+}
+
+func TestAPauseKeepsAnEventWhoseLastLeaseEnds(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", `"retry":{"max_attempts":1}`)
+		q.send("a")
+		q.gets(1, "a")
+		q.operate("emitters/c/q/pause", "{}")
+		time.Sleep(2 * time.Second)
+		q.declare("", `"retry":{"max_attempts":2}`)
+		q.operate("emitters/c/q/resume", "{}")
+		q.gets(1, "a")
+	})
+}
+
+func TestARedriveEmptiesAFullBacklogIntoAQueueOfTheSameChannel(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare(`"retention":{"max_unresolved":"1MiB","on_unresolved":"refuse"}`, `"queue":{"redrive":"dead"},"retry":{"max_attempts":1}`, `{"name":"dead","kind":"queue"}`)
+		for range 2 {
+			random := make([]byte, 700_000)
+			_, _ = rand.Read(random)
+			q.send(base64.StdEncoding.EncodeToString(random))
+		}
+		q.refuses("max_unresolved", "SendMessage", params{"MessageBody": "a"})
+		time.Sleep(time.Second)
+		require.Len(t, q.receive(0), 1)
+		require.EqualValues(t, 1, q.ledger("c")[0].Moved)
+	})
+}
+
+func TestTheReplayOfARangeLeavesOutTheCopiesOfEarlierReplays(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare(`"retention":{"keep":"1h"}`, "")
+		q.send("a")
+		for range 3 {
+			q.ack(q.gets(30, "a")...)
+			q.operate("jobs", `{"channel":"c","emitter":"q","kind":"delivered","from_index":1}`)
+			time.Sleep(3 * time.Second)
+		}
+	})
+}
+
+func TestANewOwnerFindsALeaseBehindMoreReadyEventsThanItCanTrack(t *testing.T) {
+	systems.Only(t)
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare(`"split":"/"`, `"queue":{"delay":"15m"}`)
+		for range 70 {
+			q.operate("channels/c/events", make([]int, 1000))
+		}
+		q.must("SendMessage", params{"MessageBody": "now", "DelaySeconds": 0})
+		held := q.gets(600, "now")
+		q.declare("", "")
+		q.ack(held...)
+		require.Equal(t, "70000 0 0", q.counts())
+		require.Len(t, q.receive(1), 10)
 	})
 }

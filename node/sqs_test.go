@@ -59,6 +59,13 @@ func TestAQuotaLimitsSendsAndReceivesButNoAcknowledgement(t *testing.T) {
 		held := limited.gets(30, "a", "b", "c")
 		limited.refuses("RequestThrottled", "ReceiveMessage", nil)
 		limited.refuses("RequestThrottled", "SendMessage", params{"MessageBody": "d"})
+		extend := func() error {
+			return limited.Each(t.Context(), "ChangeMessageVisibility", 10, func(int) params { return handleOf(held[0], 30) })
+		}
+		for range 6 {
+			require.NoError(t, extend())
+		}
+		require.ErrorContains(t, extend(), "RequestThrottled")
 		limited.ack(held...)
 	})
 }
@@ -85,7 +92,9 @@ func TestARepeatedSendIsStoredOnce(t *testing.T) {
 		q.Invocation = "the same"
 		require.Equal(t, q.must("SendMessage", params{"MessageBody": "a"}).MessageID, q.must("SendMessage", params{"MessageBody": "a"}).MessageID)
 		q.must("SendMessage", params{"MessageBody": "b"})
+		q.must("SendMessage", params{"MessageBody": "b", "DelaySeconds": 900})
 		q.gets(30, "a", "b")
+		require.Equal(t, "0 2 1", q.counts())
 
 		fifo := q.on("q.fifo")
 		fifo.must("CreateQueue", params{"Attributes": params{"FifoQueue": "true", "DeduplicationScope": "messageGroup", "DelaySeconds": "1"}})
@@ -126,7 +135,7 @@ func TestADrainingQueueTakesNoMessage(t *testing.T) {
 
 func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
-		q.declare("", `"queue":{"name":"declared"}`)
+		q.declare("", `"queue":{"name":"declared","redrive":"q"}`)
 		q.must("CreateQueue", params{"tags": params{"a": "b"}})
 		require.Equal(t, map[string]string{"a": "b"}, q.must("ListQueueTags", nil).Tags)
 		set := func(name, value string) params { return params{"Attributes": params{name: value}} }
@@ -145,6 +154,9 @@ func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
 			{"from 0 to 900", "SetQueueAttributes", set("DelaySeconds", "901")},
 			{"KMS", "SetQueueAttributes", set("KmsMasterKeyId", "alias/x")},
 			{"cannot deny", "SetQueueAttributes", set("Policy", `{"Statement":[{"Effect":"Deny"}]}`)},
+			{"cannot deny", "SetQueueAttributes", set("Policy", `{"Effect":"\u0044eny"}`)},
+			{"leads back", "SetQueueAttributes", set("RedrivePolicy", `{"deadLetterTargetArn":"arn:declared","maxReceiveCount":1}`)},
+			{"reserved", "SendMessage", params{"MessageBody": "a", "MessageAttributes": params{"ce-source": params{"DataType": "String", "StringValue": "bank"}}}},
 			{"must exist", "SetQueueAttributes", set("RedrivePolicy", `{"deadLetterTargetArn":"arn:none","maxReceiveCount":1}`)},
 			{"NonExistentQueue", "ReceiveMessage", params{"QueueUrl": "none"}},
 			{"WaitTimeSeconds: 21 is not between 0 and 20", "ReceiveMessage", params{"WaitTimeSeconds": 21}},

@@ -113,7 +113,7 @@ func holds(e apitype.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum(
 func (a *app) explainCommand() *cobra.Command {
 	var source string
 	c := &cobra.Command{
-		Use:   "explain EVENT_ID|WEBHOOK_ID",
+		Use:   "explain EVENT_ID|WEBHOOK_ID|MESSAGE_ID",
 		Short: "Show where one event is: position, attempts, and what happens next",
 		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -127,7 +127,10 @@ func (a *app) explainCommand() *cobra.Command {
 				return err
 			}
 			return a.print(explainedJSONOf(x), func(w io.Writer) {
-				for _, e := range x.Events {
+				for i, e := range x.Events {
+					if i > 0 {
+						row(w)
+					}
 					explainEvent(w, e)
 				}
 				if x.Incomplete {
@@ -166,15 +169,29 @@ func explainEvent(w io.Writer, e apitype.ExplainedEvent) {
 		if d.LastAttempt != "" {
 			row(w, "  last attempt:", d.LastAttempt)
 		}
-		if d.LastClass != "" {
-			row(w, "  last failure:", failureText(d.LastClass, d.LastStatus, d.LastReason))
-		}
+		printFailures(w, d)
 		printWaiting(w, d)
 		row(w, "  batch:", d.BatchID)
 		if d.DeadLetterID != "" && d.State != "pending" {
 			row(w, "  dead letter:", d.DeadLetterID)
 		}
 		row(w, "  owner:", fmt.Sprintf("%s, epoch %d", d.Owner, d.Epoch))
+	}
+}
+
+// printFailures prints the last failure. For a queue it prints the receives instead, because a lease is no failure.
+func printFailures(w io.Writer, d apitype.Delivery) {
+	const lease = "lease"
+	for _, f := range d.Failures {
+		if f.Class == lease {
+			row(w, "  receive:", f.At+" "+f.Error)
+		}
+	}
+	switch {
+	case d.LastClass == lease && len(d.Failures) == 0:
+		row(w, "  last receive:", d.LastReason)
+	case d.LastClass != lease && d.LastClass != "":
+		row(w, "  last failure:", failureText(d.LastClass, d.LastStatus, d.LastReason))
 	}
 }
 

@@ -301,6 +301,7 @@ func TestInvalidTokenTableIsRefusedWithTheLocation(t *testing.T) {
 		{"tokens:\n" + strings.Replace(good, `"viewer"`, "", 1), "at least one role"},
 		{"tokens:\n" + strings.Replace(good, "viewer", "king", 1), `"king": no such role`},
 		{"tokens:\n" + strings.Replace(good, "viewer", "producer", 1), "producer:CHANNEL"},
+		{"tokens:\n" + strings.Replace(good, "viewer", "worker:orders/billing", 1), "without the channel"},
 		{"tokens:\n" + strings.Replace(good, "viewer", "admin:orders", 1), "whole cluster"},
 		{"tokens:\n" + strings.Replace(good, "viewer", "producer:a*b", 1), "at the end"},
 		{"tokens:\n" + strings.Replace(good, "viewer", "consumer:a source=x", 1), "producer:CHANNEL source=SOURCE"},

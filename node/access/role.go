@@ -40,8 +40,8 @@ func parseRule(s string) (rule, error) {
 	switch {
 	case !slices.Contains(Roles, r.role):
 		return r, fmt.Errorf("%.64q: no such role, want one of %s", name, join(Roles))
-	case r.role == Worker && channel == "":
-		return r, fmt.Errorf("%.64q: want worker:QUEUE; worker:* is every queue", s)
+	case r.role == Worker && (channel == "" || strings.Contains(channel, "/")):
+		return r, fmt.Errorf("%.64q: want worker:QUEUE, without the channel; worker:* is every queue", s)
 	case r.role.perChannel() && channel == "":
 		return r, fmt.Errorf("%.64q: want %s:CHANNEL; %s:* is every channel", s, name, name)
 	case !r.role.perChannel() && scoped:

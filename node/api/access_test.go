@@ -207,6 +207,9 @@ func matrixOf(routes []route) string {
 	for _, r := range routes {
 		fmt.Fprintf(&b, "| `%s` |", r.pattern)
 		for _, role := range access.Roles {
+			if role == access.Worker { // it has no route on this port
+				continue
+			}
 			mark := ""
 			switch gives := func(want access.Role) bool { return slices.Contains(r.need.Any, want) }; {
 			case r.need.Public(), r.need.Credential:

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -221,7 +222,7 @@ func (c *sqsCall) refuse(p *problem) error {
 	case p.Status == http.StatusRequestTimeout, p.Status >= http.StatusInternalServerError:
 		kind = sqs.Unavailable
 	}
-	return kind.Errorf("%s: %s", p.Title, p.Detail)
+	return kind.Errorf("%s: %s", p.Title, strings.TrimPrefix(p.Detail, p.Title+": "))
 }
 
 var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}

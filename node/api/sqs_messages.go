@@ -101,7 +101,22 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	if len(got) == 0 {
 		return nil, c.queueError(q, err)
 	}
+	if c.r.Context().Err() != nil {
+		return nil, c.giveBack(ctx, q, got)
+	}
 	return c.leasedOf(q, got), nil
+}
+
+// giveBack ends the leases of a client that has left while they were committed.
+func (c *sqsCall) giveBack(ctx context.Context, q sqs.Queue, got []emit.Received) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout())
+	defer cancel()
+	all := make([]emit.Settlement, len(got))
+	for i, r := range got {
+		all[i].Receipt = r.Receipt
+	}
+	_, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, all)
+	return err
 }
 
 func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
@@ -121,7 +136,7 @@ func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
 
 var settleErrors = map[emit.Settled]error{emit.LeaseOver: sqs.ErrLeaseOver, emit.NotPending: sqs.ErrNotPending}
 
-// Settle implements sqs.Messages. No quota refuses it, because the work would then be done twice.
+// Settle implements sqs.Messages.
 func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement) ([]error, error) {
 	results, handles := make([]error, len(all)), c.deps.Queues.Handles(queueOf(q))
 	var genuine []emit.Settlement
@@ -136,6 +151,9 @@ func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement)
 	if err != nil || len(genuine) == 0 {
 		return results, err
 	}
+	if err := c.chargeExtensions(genuine); err != nil {
+		return nil, err
+	}
 	settled, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, genuine)
 	if err != nil {
 		return nil, c.queueError(q, err)
@@ -144,6 +162,21 @@ func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement)
 		results[places[i]] = settleErrors[result]
 	}
 	return results, nil
+}
+
+// extensionCredit is how far a caller may be over its quota and still extend a lease. A refusal makes work run twice.
+const extensionCredit = time.Minute
+
+// chargeExtensions bounds the commits that one handle can cause. A lease ends only once, so that is never refused.
+func (c *sqsCall) chargeExtensions(all []emit.Settlement) error {
+	if !slices.ContainsFunc(all, func(s emit.Settlement) bool { return !s.Acknowledge && s.Lease > 0 }) {
+		return nil
+	}
+	if over := c.deps.Access.Charge(c.actor, 0, 0); over != nil && over.RetryAfter > extensionCredit {
+		return c.refuse(quotaProblem(over))
+	}
+	c.deps.Access.Owe(c.actor, int64(len(all)), 0)
+	return nil
 }
 
 // Count implements sqs.Messages.

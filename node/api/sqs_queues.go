@@ -116,7 +116,7 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64) e
 	ctx, err := c.granted(ctx, needAdmin, "")
 	if err != nil {
 		c.auditForbidden(ctx, act)
-		return err
+		return sqs.KindOf(err).Errorf("%v to create or change a queue of the channel %s", err, want.Name)
 	}
 	c.awaitFeatures(ctx)
 	have, _ := c.deps.Machine.Channel(want.Name)

@@ -42,6 +42,8 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 			r.answer.State, r.answer.Next = "discarded", "nothing: it was discarded"
 		case closed == delivery.Filtered:
 			r.answer.State, r.answer.Next = "filtered", nextFiltered
+		case closed == delivery.Replayed && r.answer.State == "discarded" && r.emitter.Spec.Queue != nil:
+			r.answer.State, r.answer.Next = "delivered", "nothing: a replay job passed it on; a queue gets a copy, which has a state of its own"
 		case closed == delivery.Replayed && r.answer.State == "discarded":
 			r.answer.State, r.answer.Next = "delivered", "nothing: a replay job delivered it"
 		case closed == delivery.Replayed && r.answer.State == stateResolved:

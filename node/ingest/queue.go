@@ -16,8 +16,12 @@ func (s *Service) Enqueue(ctx context.Context, ch fsm.ChannelInfo, events []even
 	to := events[0].Addressee()
 	latest := func() (fsm.ChannelInfo, error) { return s.latestChannel(ctx, ch.Name) }
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
-		if !slices.ContainsFunc(ch.Spec.Emitters, func(e spec.Emitter) bool { return e.Name == to && e.Queue != nil && !e.Draining }) {
+		i := slices.IndexFunc(ch.Spec.Emitters, func(e spec.Emitter) bool { return e.Name == to && e.Queue != nil && !e.Draining })
+		if i < 0 {
 			return Receipt{}, refuse(NoChannel, "the queue %s/%s is draining or removed, so it takes no new events", ch.Name, to)
+		}
+		if policy == intake.Unchecked { // the backlog that a redrive shrinks must not refuse its copies
+			ch.Spec.Emitters = ch.Spec.Emitters[i : i+1]
 		}
 		return s.commit(ctx, ch, nil, events, policy)
 	})

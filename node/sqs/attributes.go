@@ -174,7 +174,15 @@ const maxPolicyBytes = 8192
 func checkPolicy(value string) string {
 	return cmp.Or(
 		unless(value == "" || len(value) <= maxPolicyBytes && json.Valid([]byte(value)) && forbiddenAt(value) < 0, "want JSON of at most 8192 bytes"),
-		unless(!strings.Contains(value, `"Deny"`), "Penstock does not apply policies, so it cannot deny anything; use the roles of the token file"))
+		unless(!denies(value), "Penstock does not apply policies, so it cannot deny anything; use the roles of the token file"))
+}
+
+func denies(policy string) bool {
+	for tokens := json.NewDecoder(strings.NewReader(policy)); ; {
+		if token, err := tokens.Token(); err != nil || token == "Deny" {
+			return err == nil
+		}
+	}
 }
 
 func checkRedriveAllow(value string) string {

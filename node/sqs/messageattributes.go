@@ -55,6 +55,8 @@ func (a messageAttribute) problem(name string) string {
 		return "the name must be 1 to 256 letters, digits, '-' and '_', with single dots between them"
 	case strings.HasPrefix(lower, "aws."), strings.HasPrefix(lower, "amazon."):
 		return "names that begin with AWS. or Amazon. are reserved"
+	case slices.Contains([]string{"ce-id", "ce-source", "ce-type", "ce-subject"}, lower):
+		return "the name is reserved, because workers trust it to describe the event"
 	case base != "String" && base != "Number" && base != "Binary" || len(a.DataType) > maxAttributeName:
 		return "DataType must be String, Number or Binary, perhaps with a dot and a label, in at most 256 bytes"
 	case len(a.StringListValues)+len(a.BinaryListValues) > 0:

@@ -117,7 +117,8 @@ func (c *call) identify(e *event.Event, m *entry, digests *entryResult) {
 			e.ID = m.MessageGroupID + " " + e.ID
 		}
 	case c.invocation != "" && len(c.queue.Channel.IDFrom) == 0:
-		parts := []string{c.Caller, c.invocation, m.ID, m.MessageGroupID, digests.MD5OfMessageBody, digests.MD5OfMessageAttributes}
+		delay := seconds(m.DelaySeconds, 0).String()
+		parts := []string{c.Caller, c.invocation, m.ID, m.MessageGroupID, delay, digests.MD5OfMessageBody, digests.MD5OfMessageAttributes}
 		e.ID = hashOf([]byte(strings.Join(parts, "\n")))[:32]
 	default:
 		e.ID, e.ServerID = uuid.NewString(), true

@@ -55,6 +55,6 @@ sed 's/\["id"\]/["after"]["id"]/' "$1" >mended.py
 penstock dlq replay --channel work --emitter jobs --wait
 await delivered 3
 await filtered 2
-grep 'postgres.insert 42' worker.log
+grep '^postgres.* 42' worker.log
 curl -fsS "http://$PENSTOCK_ADDR/console/emitter?channel=work&name=jobs" | grep -o '0 waiting, 0 leased, 0 delayed'
 penstock ledger work

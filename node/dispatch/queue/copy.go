@@ -89,7 +89,9 @@ func (s *Service) copyOf(b *emit.Batch, d *emit.Delivery, emitter, from string) 
 	e.SetOwn(event.ExtensionMessageID, id)
 	e.SetOwn(event.ExtensionSent, strconv.FormatInt(sent.UnixMilli(), 10))
 	e.SetOwn(event.ExtensionDelay, "0")
+	e.SetOwn(event.ExtensionReplay, "true")
 	if from != "" {
+		e.SetOwn(event.ExtensionReplay, "")
 		e.SetOwn(event.ExtensionFrom, from)
 	}
 	return e

@@ -57,6 +57,9 @@ func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (
 	if errors.Is(err, emit.ErrTooManyLeases) {
 		return answer{Full: true}, nil
 	}
+	if errors.Is(err, emit.ErrUnreadable) {
+		return answer{Failure: err.Error()}, nil
+	}
 	return a, err
 }
 

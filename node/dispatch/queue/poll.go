@@ -62,6 +62,8 @@ func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received
 	})
 	if a.Full {
 		err = emit.ErrTooManyLeases
+	} else if a.Failure != "" {
+		err = errors.New(a.Failure)
 	}
 	return a.received, cmp.Or(refusal, err)
 }

@@ -55,7 +55,8 @@ type answer struct {
 	Settled []emit.Settled `json:"settled,omitempty"`
 	Counts  Counts         `json:"counts,omitzero"`
 	Ready   bool           `json:"ready,omitempty"`
-	Full    bool           `json:"full,omitempty"` // emit.ErrTooManyLeases
+	Full    bool           `json:"full,omitempty"`    // emit.ErrTooManyLeases
+	Failure string         `json:"failure,omitempty"` // the text of emit.ErrUnreadable
 
 	received []emit.Received
 }

@@ -55,6 +55,9 @@ func (g *Gate) Letter(ctx context.Context, d *fsm.DeadLetter, e event.Event, inv
 // Event decides one of the emitter's own events for a job. The selection from the job's start must match too, so that
 // a change of the spec never adds events. Its errors are those of Letter.
 func (g *Gate) Event(ctx context.Context, j *fsm.Job, e event.Event) (filter.Result, error) {
+	if _, replayed := e.Extension(event.ExtensionReplay); replayed {
+		return filter.Result{Verdict: filter.NoMatch}, nil
+	}
 	result, err := g.decide(ctx, e, true)
 	earlier := spec.Selection{Types: j.Types, Filter: j.Filter}
 	if err != nil || result.Verdict == filter.NoMatch || e.Addressee() != "" || earlier.Equal(g.selector.Selection) {
