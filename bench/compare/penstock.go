@@ -90,10 +90,15 @@ func (p *penstock) command(ctx context.Context, args ...string) *exec.Cmd {
 		flags = append(flags, "--ca", p.caFile())
 	}
 	cmd := exec.CommandContext(ctx, p.binary, append(flags, args...)...)
-	if p.sqs != nil {
-		cmd.Env = append(os.Environ(), "PENSTOCK_TOKEN="+sqsclient.Token)
-	}
+	cmd.Env = append(os.Environ(), "PENSTOCK_TOKEN="+p.token())
 	return cmd
+}
+
+func (p *penstock) token() string {
+	if p.sqs == nil {
+		return ""
+	}
+	return sqsclient.Token
 }
 
 func (p *penstock) processes() []*launch.Process { return p.nodes }
@@ -132,7 +137,7 @@ func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel s
 		to = follower
 	}
 	out, err := load.Run(ctx, load.Config{
-		Addresses: []string{to.HTTP}, TLS: p.tls, Channel: channel, Events: 1e9, Duration: d, Timeout: 15 * time.Second,
+		Addresses: []string{to.HTTP}, TLS: p.tls, Token: p.token(), Channel: channel, Events: 1e9, Duration: d, Timeout: 15 * time.Second,
 		Connections: r.inFlight, Batch: r.batch, Size: eventBytes, Payload: r.payload, Seed: payloadSeed,
 	})
 	if err != nil {
@@ -166,7 +171,7 @@ func (p *penstock) verb(ctx context.Context, out any, args ...string) error {
 }
 
 func (p *penstock) client() (*client.Client, error) {
-	return client.New(client.Config{Addresses: p.http, TLS: p.tls})
+	return client.New(client.Config{Addresses: p.http, TLS: p.tls, Token: p.token()})
 }
 
 func clientOf(m apitype.Member) (*client.Client, error) {
