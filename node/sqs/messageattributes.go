@@ -77,7 +77,12 @@ const forbiddenText = "invalid UTF-8, U+FFFE, U+FFFF, or a control character oth
 
 // forbiddenAt returns the offset of the first character that XML cannot carry, or -1.
 func forbiddenAt(s string) int {
-	for i, r := range s {
+	plain := 0 // most text is printable ASCII, which needs no decoding
+	for plain < len(s) && s[plain]-' ' < utf8.RuneSelf-' ' {
+		plain++
+	}
+	for i, r := range s[plain:] {
+		i += plain
 		if r < ' ' && r != '\t' && r != '\n' && r != '\r' || r|1 == 0xFFFF || r == utf8.RuneError && !strings.HasPrefix(s[i:], "\uFFFD") {
 			return i
 		}
