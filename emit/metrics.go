@@ -68,7 +68,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		queued: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "penstock_emit_queue_events", Help: "Pending events of a queue, by state: waiting, leased, delayed.",
 		}, []string{"channel", "emitter", "state"}),
-		queueWait:    gauge("penstock_emit_queue_wait_seconds", "The longest time for which an event of a queue has been ready for a worker."),
+		queueWait:    gauge("penstock_emit_queue_oldest_ready_seconds", "The longest time for which an event of a queue has been ready for a worker."),
 		queueRepeats: gauge("penstock_emit_queue_often_received", "Pending events of a queue that were received 100 times or more."),
 		receives: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_queue_leases_total", Help: "Leases that a queue has given to workers.",
@@ -164,6 +164,7 @@ func (m *meter) leased(events int) {
 }
 
 func (m *meter) queue(s *QueueStatus, pending uint64) {
+	m.leased(0) // a queue without workers has a rate of 0, not none
 	waiting, leased, delayed := s.Divide(pending)
 	for state, n := range map[string]uint64{"waiting": waiting, "leased": leased, "delayed": delayed} {
 		m.m.queued.WithLabelValues(m.channel, m.emitter, state).Set(float64(n))

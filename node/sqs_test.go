@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/sqsclient"
+	"penstock/node/config"
 )
 
 func TestEachRoleMayDoOnlyItsActions(t *testing.T) {
@@ -174,4 +175,15 @@ func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
 			q.refuses(c.want, c.action, c.in)
 		}
 	})
+}
+
+func TestBehindALoadBalancerTheLongPollsOfOneKeyLockNoOtherOut(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", "")
+		for range 80 {
+			go func() { _, _ = q.as("aworkerkey").Call(t.Context(), "ReceiveMessage", params{"WaitTimeSeconds": 20}) }()
+			time.Sleep(50 * time.Millisecond)
+		}
+		q.as("producer").send("a")
+	}, func(c *config.Config) { c.Limits.Connections, c.Limits.ConnectionsPerAddress = 64, 64 })
 }

@@ -35,7 +35,7 @@ func newJobStarter(a *app, c *cobra.Command, kind string) *jobStarter {
 func replayCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use: "replay --channel C --emitter E (--since T | --from-index N)", Short: "Send delivered events again, as a job", Args: args(cobra.NoArgs),
-		Long: `Start a job that sends events from the log to one emitter again. The ledger does not change.
+		Long: `Start a job that sends events from the log to one emitter again. The ledger changes only for a queue.
 Try --dry-run first: it counts the events, and those that are gone. For dead letters, use "dlq replay".`,
 	}
 	s := newJobStarter(a, c, apitype.JobDelivered)

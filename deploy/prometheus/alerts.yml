@@ -170,7 +170,7 @@ groups:
           description: "It is paused, held, without an owner, or its owner cannot read the log."
           runbook: docs/operate/alerts.md#penstockemitterstuck
       - alert: PenstockQueueWaiting
-        expr: "max by (channel, emitter) (penstock_emit_queue_wait_seconds) > 600"
+        expr: "max by (channel, emitter) (penstock_emit_queue_oldest_ready_seconds) > 600"
         for: 1m
         labels:
           severity: warning

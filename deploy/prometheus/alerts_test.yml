@@ -521,7 +521,7 @@ tests:
   - interval: 1m
     name: PenstockQueueWaiting fires
     input_series:
-      - series: 'penstock_emit_queue_wait_seconds{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_queue_oldest_ready_seconds{channel="c",emitter="e",instance="a"}'
         values: '700x30'
     alert_rule_test:
       - eval_time: 28m
@@ -538,7 +538,7 @@ tests:
   - interval: 1m
     name: PenstockQueueWaiting is quiet
     input_series:
-      - series: 'penstock_emit_queue_wait_seconds{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_queue_oldest_ready_seconds{channel="c",emitter="e",instance="a"}'
         values: '600x30'
     alert_rule_test:
       - eval_time: 28m

@@ -48,7 +48,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	g, k := startGuarded(t, options{nodes: 1, single: true, env: counterEnv(t), more: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
 	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1},"filter":"event.id != ''"`)
-	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), refused), client.PutOptions{})
+	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), refused, `{"name":"jobs","kind":"queue"}`), client.PutOptions{})
 	require.NoError(t, err)
 	_, err = c.Send(ctx, "orders", batch("w", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)

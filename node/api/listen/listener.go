@@ -137,7 +137,8 @@ func (l *Listener) admit(c net.Conn) *limitedConn {
 func (l *Listener) evictFor(address string) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.open < l.mu.limits.Served || l.mu.from[address] >= l.mu.limits.PerAddress {
+	// An address that may have all connections is a load balancer, whose clients must not lock each other out.
+	if l.mu.open < l.mu.limits.Served || l.mu.from[address] >= l.mu.limits.PerAddress && l.mu.limits.PerAddress < l.mu.limits.Served {
 		return nil
 	}
 	c := l.victimLocked()
