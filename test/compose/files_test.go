@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"bytes"
 	"encoding/base64"
 	"fmt"
 	"os"
@@ -153,6 +154,9 @@ func TestNodeConfigurationOfComposeIsAccepted(t *testing.T) {
 	readYAML(t, "docker-compose.yml", &f)
 	binary, secrets := penstock(t), filepath.Join(t.TempDir(), "secrets")
 	require.NoError(t, quiet(nil, filepath.Join(root, "deploy/compose/make-tokens.sh"), secrets, binary))
+	tokens, err := os.ReadFile(filepath.Join(secrets, "tokens.yaml"))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(secrets, "tokens.yaml"), bytes.ReplaceAll(tokens, []byte("/etc/penstock"), []byte(secrets)), 0o600))
 	for _, name := range nodes {
 		cmd := exec.Command(binary, "config", "check", filepath.Join(root, "deploy/compose/penstock.yaml"))
 		cmd.Env = append(os.Environ(), "PENSTOCK_AUTH_TOKENS=${file:"+filepath.Join(secrets, "tokens.yaml")+"}", // where the host has them
