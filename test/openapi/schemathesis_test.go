@@ -102,6 +102,7 @@ func (n *node) prepare() string {
 	n.call("PUT", "/v1/channels/orders", fmt.Sprintf(`{"semantics": "at-least-once", "order": "none",
 		"inbound": {"scheme": "github", "secrets": ["${env:PENSTOCK_SECRET_HOOK}"]}, "sources": [%s, %s, %s], "emitters": [%s, %s, %s]}`,
 		source("bank"), source("skipped"), source("retried"), hook("billing"), hook("slow"), hook("cancelled")))
+	n.call("PUT", "/v1/channels/work", `{"semantics": "at-least-once", "order": "none", "emitters": [{"name": "jobs", "kind": "queue"}]}`)
 	var sent apitype.SendResult
 	n.decode(&sent, n.call("POST", "/v1/channels/orders/events?detail=1&source=erp&partition=0&offset=1:0", strings.Repeat("{}\n", 5),
 		"Content-Type", "application/x-ndjson", "Idempotency-Key", "first"))
