@@ -110,3 +110,10 @@ func TestQuantileIsTheNearestRank(t *testing.T) {
 	require.Equal(t, time.Second, quantile(d[:1], .5))
 	require.Equal(t, time.Second, quantile(d[:2], .5))
 }
+
+func TestAMeasurementNeedsNoTimeForTheFaultsOfARun(t *testing.T) {
+	o := Defaults()
+	o.Time, o.Binary = 5*time.Second, "missing"
+	_, _, err := Failover(t.Context(), o, 1, 0, 0)
+	require.EqualError(t, err, "binary: stat missing: no such file or directory")
+}

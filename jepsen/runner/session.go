@@ -18,6 +18,7 @@ import (
 // onCluster lays a cluster, waits until it stands, runs f on it and removes it: what measurements and cases
 // share. They keep no client histories and have no verdict of the checkers.
 func onCluster(ctx context.Context, o Options, name string, f func(*run) error) (err error) {
+	o.Nemesis = []string{"none"} // f makes its own faults
 	if err := o.complete(); err != nil {
 		return err
 	}
