@@ -149,8 +149,19 @@ func (u *queueUser) work(ctx, stop context.Context) {
 		})
 		for i, m := range got.Messages {
 			if seen := op.Seen[i : i+1]; stop.Err() != nil || u.keeps(stop, seen, m.ReceiptHandle) {
-				u.call(ctx, history.Op{F: history.Acknowledge, Seen: seen}, "DeleteMessage", map[string]any{"ReceiptHandle": m.ReceiptHandle})
+				u.acknowledge(ctx, seen, m.ReceiptHandle)
 			}
+		}
+	}
+}
+
+// acknowledge goes on until it can connect to a node. A bucket's standby has no open port, and a worker that gave up
+// there would block every second key for a whole lease.
+func (u *queueUser) acknowledge(ctx context.Context, seen []history.Seen, handle string) {
+	for ctx.Err() == nil {
+		op, _ := u.call(ctx, history.Op{F: history.Acknowledge, Seen: seen}, "DeleteMessage", map[string]any{"ReceiptHandle": handle})
+		if op.Type != history.Fail || op.Status != 0 {
+			return
 		}
 	}
 }
