@@ -38,7 +38,11 @@ func oneNode(p plan) []string {
 
 func anyNodes(p plan) []string { return append(oneNode(p), "all", "all") }
 func peers(p plan) []string    { return only(p.Nodes > 1 && !p.Bucket, oneNode(p)) }
-func onBucket(p plan) []string { return only(p.Bucket, anyNodes(p)) }
+
+// onBucket favours the holder alone, because only then can the standby take over and fence it.
+func onBucket(p plan) []string {
+	return only(p.Bucket, append(anyNodes(p), "leader", "leader", "leader"))
+}
 
 func only(suits bool, targets []string) []string {
 	if !suits {

@@ -73,7 +73,7 @@ func drawPlan(seed uint64) plan {
 		Fsync: pick[time.Duration](d, 0, 1, 1, 5, 20) * time.Millisecond, Scan: pick[time.Duration](d, 5, 20, 60) * time.Second,
 		Keep: d.oneIn(2), Tight: d.oneIn(8), Offsets: d.oneIn(12), Timed: d.oneIn(6), Flood: d.oneIn(8),
 	}
-	if p.Bucket = d.oneIn(8); p.Bucket {
+	if p.Bucket = d.oneIn(6); p.Bucket {
 		p.Nodes = 2
 	}
 	// Faults of machines excuse late deliveries. So some plans have none, and let neighbours do the harm instead.
