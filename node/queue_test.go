@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
+	"net/http"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
 	"penstock/node/config"
@@ -240,6 +242,26 @@ func TestEachMessageWakesOneLongPollAndNoneWhoseClientHasLeft(t *testing.T) {
 		for range 10 {
 			require.Zero(t, <-got)
 		}
+	})
+}
+
+func TestAClientThatLeavesDuringTheCommitKeepsNoLease(t *testing.T) {
+	withQueues(t, 3, func(t *testing.T, q queues) {
+		q.declare("", "")
+		q.HTTP = &http.Client{Transport: bubble.Transport(t)} // the receive uses the connection of the send
+		var receives []string
+		for range 30 {
+			q.send("a")
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Microsecond) // less than one way through the network
+			_, err := q.Call(ctx, "ReceiveMessage", params{"VisibilityTimeout": 3600})
+			cancel()
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			time.Sleep(100 * time.Millisecond)
+			m := q.gets(60, "a")[0]
+			receives = append(receives, m.Attributes["ApproximateReceiveCount"])
+			q.ack(m)
+		}
+		require.Contains(t, receives, "2", "each client left before its lease began")
 	})
 }
 

@@ -82,7 +82,8 @@ func (c *sqsCall) charge(events int, bytes int64) error {
 
 // Receive implements sqs.Messages. It has its own deadlines, and ends early if the client leaves or the node drains.
 func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait time.Duration) ([]sqs.Leased, error) {
-	ctx, cancel := context.WithCancel(inputOf(c.r.Context()))
+	client := inputOf(c.r.Context()) // the request's own context outlives an orderly close
+	ctx, cancel := context.WithCancel(client)
 	defer cancel()
 	defer context.AfterFunc(c.r.Context(), cancel)()
 	defer context.AfterFunc(c.drain.begun, cancel)()
@@ -101,7 +102,7 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	if len(got) == 0 {
 		return nil, c.queueError(q, err)
 	}
-	if c.r.Context().Err() != nil {
+	if client.Err() != nil || c.r.Context().Err() != nil {
 		return nil, c.giveBack(ctx, q, got)
 	}
 	return c.leasedOf(q, got), nil
