@@ -22,3 +22,14 @@ func TestAnUnreadableEventFailsAReceiveOnlyIfItHasNoOther(t *testing.T) {
 	_, err = withEvents([]Received{{}}, unreadable{})
 	require.ErrorIs(t, err, ErrUnreadable)
 }
+
+// Such events pile up while the target of a redrive is full.
+func TestAQueueReadsPastEventsThatHaveUsedUpTheirAttempts(t *testing.T) {
+	for state, readsOn := range map[messageState]bool{spent: true, ready: false} {
+		r := newHarness(t).idleRunner(config())
+		p := newPull(r)
+		r.starter, r.cfg.MaxWaiting = p, 100
+		r.waiting, p.counts[state] = 100, 100
+		require.Equal(t, readsOn, r.hasRoom())
+	}
+}
