@@ -14,7 +14,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -111,10 +113,16 @@ func (s *Store) watch(what string, bytes int) (done func()) {
 // Write implements fsm.Store. Running out of space modifies no live page, so it is safe to retry.
 func (s *Store) Write(head []byte, rows []fsm.Row) error {
 	err := s.write(head, rows)
-	if vfs.IsNoSpace(err) {
+	if lacksSpace(err) {
 		err = fmt.Errorf("%w: %w", fsm.ErrNoSpace, err)
 	}
 	return err
+}
+
+// lacksSpace also goes by the text, because bbolt does not wrap the errors that it meets while its file grows.
+func lacksSpace(err error) bool {
+	ends := func(cause error) bool { return strings.HasSuffix(err.Error(), ": "+cause.Error()) }
+	return err != nil && (vfs.IsNoSpace(err) || ends(syscall.ENOSPC) || ends(syscall.EDQUOT))
 }
 
 func (s *Store) write(head []byte, rows []fsm.Row) error {

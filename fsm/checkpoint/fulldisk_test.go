@@ -1,0 +1,17 @@
+package checkpoint
+
+import (
+	"fmt"
+	"io/fs"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestADiskThatFillsWhileTheFileGrowsIsAShortageAndNoFault(t *testing.T) {
+	for cause, shortage := range map[error]bool{syscall.ENOSPC: true, syscall.EDQUOT: true, syscall.EIO: false} {
+		fromBolt := fmt.Errorf("file resize error: %s", &fs.PathError{Op: "truncate", Path: "fsm.db", Err: cause})
+		require.Equal(t, shortage, lacksSpace(fromBolt), cause)
+	}
+}
