@@ -176,7 +176,7 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 		p.lastAck = p.cfg.Now()
 	case s.Acknowledge:
 		return LeaseOver
-	case s.Lease == 0 && !holds: // it is back already
+	case s.Lease == 0 && (!holds || m.uncommitted > 0 && m.length == 0): // it is back already, or on its way
 	case holds || latest && forgiven:
 		if !holds {
 			p.memory.forgetLatest(m.batchState) // the lease has not run out after all

@@ -33,3 +33,14 @@ func TestAQueueReadsPastEventsThatHaveUsedUpTheirAttempts(t *testing.T) {
 		require.Equal(t, readsOn, r.hasRoom())
 	}
 }
+
+// No quota counts the return of an event, so repeats must cost nothing.
+func TestALeaseThatIsGivenBackTwiceAtOnceIsCommittedOnce(t *testing.T) {
+	p := newPull(newHarness(t).idleRunner(config()))
+	m := &message{batchState: &batchState{first: 1, last: 1, attempts: 1}, state: leased, index: -1}
+	p.messages[1] = m
+	for range 2 {
+		require.Equal(t, Done, p.settle(Settlement{Receipt: Receipt{1, 1}}, "worker"))
+	}
+	require.Equal(t, 1, m.uncommitted)
+}

@@ -44,7 +44,8 @@ func (r *runner) trySpill(b *Batch) bool {
 	key := commonKey(r.cfg.Order, b.Deliveries)
 	if r.spill.byKey[key] == nil {
 		lane := r.lanes.byKey[key]
-		merelySlow := len(lane) > 0 && lane[0].attempts == 0
+		// A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried the head.
+		merelySlow := len(lane) > 0 && lane[0].attempts == 0 && r.cfg.Emitter.Queue == nil
 		// Larger batches mix keys, and would stop at mustAwaitSpill.
 		if !crowded || !r.backedUp(key) || merelySlow || len(r.spill.byKey) == spillKeys || b.Several() {
 			return false

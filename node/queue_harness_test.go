@@ -1,8 +1,10 @@
 package node
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -34,6 +36,7 @@ func withQueues(t *testing.T, size int, test func(t *testing.T, q queues), tune 
 		tokens, err := sqsclient.WriteTokens(t.TempDir(), map[string]string{
 			"aworkerkey": `allow: ["worker:q"]`, "producer": `allow: ["producer:c"]`, "consumer": `allow: ["consumer:*"]`, "operator": "allow: [operator]",
 			"withquota": `allow: ["producer:*", "worker:*"], quota: {events: 1}`, "onesource": `allow: ["producer:c source=/erp"]`,
+			"fewbytes": `allow: ["worker:*"], quota: {events: 100, bytes: 1KiB}`,
 		})
 		require.NoError(t, err)
 		q, seeds := queues{t: t}, []string{bubble.FreeAddr(t), bubble.FreeAddr(t), bubble.FreeAddr(t)}
@@ -128,6 +131,18 @@ func (q queues) gets(seconds int, bodies ...string) []sqsclient.Message {
 	}
 	require.ElementsMatch(q.t, bodies, got)
 	return messages
+}
+
+// abandonReceive closes its connection right behind the request. That is before a cluster can commit a lease.
+func (q queues) abandonReceive() {
+	q.t.Helper()
+	q.HTTP = &http.Client{Transport: bubble.Transport(q.t)}
+	q.counts() // opens the connection
+	ctx, cancel := context.WithTimeout(q.t.Context(), 50*time.Microsecond)
+	defer cancel()
+	_, err := q.Call(ctx, "ReceiveMessage", params{"VisibilityTimeout": 3600})
+	require.ErrorIs(q.t, err, context.DeadlineExceeded)
+	time.Sleep(50 * time.Millisecond)
 }
 
 func handleOf(m sqsclient.Message, seconds int) params {

@@ -5,15 +5,14 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
-	"net/http"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
-	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
 	"penstock/node/config"
@@ -245,23 +244,18 @@ func TestEachMessageWakesOneLongPollAndNoneWhoseClientHasLeft(t *testing.T) {
 	})
 }
 
-func TestAClientThatLeavesDuringTheCommitKeepsNoLease(t *testing.T) {
+func TestAClientThatLeavesDuringTheCommitKeepsNoLeaseButPaysForIt(t *testing.T) {
 	withQueues(t, 3, func(t *testing.T, q queues) {
-		q.declare("", "")
-		q.HTTP = &http.Client{Transport: bubble.Transport(t)} // the receive uses the connection of the send
-		var receives []string
+		q.declare("", `"retry":{"max_attempts":100}`)
+		q.send("a")
+		began := time.Now()
 		for range 30 {
-			q.send("a")
-			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Microsecond) // less than one way through the network
-			_, err := q.Call(ctx, "ReceiveMessage", params{"VisibilityTimeout": 3600})
-			cancel()
-			require.ErrorIs(t, err, context.DeadlineExceeded)
-			time.Sleep(100 * time.Millisecond)
-			m := q.gets(60, "a")[0]
-			receives = append(receives, m.Attributes["ApproximateReceiveCount"])
-			q.ack(m)
+			q.as("withquota").abandonReceive()
 		}
-		require.Contains(t, receives, "2", "each client left before its lease began")
+		receives, err := strconv.Atoi(q.gets(60, "a")[0].Attributes["ApproximateReceiveCount"])
+		require.NoError(t, err)
+		require.Greater(t, receives, 1, "each client left before its lease began")
+		require.LessOrEqual(t, receives-1, 2+int(time.Since(began).Seconds()), "one a second, after a burst of two")
 	})
 }
 
@@ -385,5 +379,26 @@ func TestANewOwnerFindsALeaseBehindMoreReadyEventsThanItCanTrack(t *testing.T) {
 		q.ack(held...)
 		require.Equal(t, "70000 0 0", q.counts())
 		require.Len(t, q.receive(1), 10)
+	})
+}
+
+func TestAKeyWithMoreEventsThanAnOwnerCanTrackHidesNeitherAnEventNorALease(t *testing.T) {
+	systems.Only(t)
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare(`"order":"key","split":"/","key_from":["/k"]`, `"queue":{"body":"data"}`)
+		put := func(key string, n int) { q.operate("channels/c/events", slices.Repeat([]params{{"k": key}}, n)) }
+		put("x", 1)
+		q.gets(3600, `{"k":"x"}`)
+		for range 67 {
+			put("a", 1000)
+		}
+		put("b", 1)
+		time.Sleep(time.Second)
+		held := q.gets(3600, `{"k":"a"}`, `{"k":"b"}`)
+		q.ack(held[0])
+
+		q.operate("emitters/c/q/pause", "{}") // the next Run must find the lease of b
+		q.operate("emitters/c/q/resume", "{}")
+		q.ack(held[1])
 	})
 }

@@ -71,6 +71,16 @@ func TestAQuotaLimitsSendsAndReceivesButNoAcknowledgement(t *testing.T) {
 	})
 }
 
+func TestAWorkerMayExtendTheLeaseOfAMessageThatUsedUpItsQuotaOfBytes(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", "")
+		q.send(strings.Repeat("a", 200<<10))
+		limited := q.as("fewbytes")
+		limited.must("ChangeMessageVisibility", handleOf(limited.receive(30)[0], 30))
+		limited.refuses("RequestThrottled", "ReceiveMessage", nil)
+	})
+}
+
 func TestAHandleWorksOnlyAtTheQueueThatMadeIt(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		first := func(q queues) params {
@@ -154,6 +164,7 @@ func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
 			{"InvalidAttributeName", "SetQueueAttributes", set("QueueArn", "x")},
 			{"from 0 to 900", "SetQueueAttributes", set("DelaySeconds", "901")},
 			{"KMS", "SetQueueAttributes", set("KmsMasterKeyId", "alias/x")},
+			{"cannot deny", "SetQueueAttributes", set("Policy", `{"a":1e999,"Effect":"Deny"}`)},
 			{"cannot deny", "SetQueueAttributes", set("Policy", `{"Statement":[{"Effect":"Deny"}]}`)},
 			{"cannot deny", "SetQueueAttributes", set("Policy", `{"Effect":"\u0044eny"}`)},
 			{"leads back", "SetQueueAttributes", set("RedrivePolicy", `{"deadLetterTargetArn":"arn:declared","maxReceiveCount":1}`)},

@@ -84,6 +84,21 @@ func (g *Authorizer) Owe(a Actor, events, bytes int64) {
 	u.add(time.Now(), a.rights.quota, events, bytes)
 }
 
+// ChargeOnCredit is Charge for events that are refused only once the debt in events exceeds the credit.
+func (g *Authorizer) ChargeOnCredit(a Actor, events int64, credit time.Duration) *OverQuota {
+	if a.rights == nil || a.rights.quota.Events == 0 {
+		return nil
+	}
+	rate, u := a.rights.quota.Events, g.usageOf(a)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if debt := time.Until(u.events); debt > credit {
+		return overQuota(a, fmt.Sprintf("%d events", rate), debt-credit)
+	}
+	u.events = paidOff(u.events, time.Now(), events, rate)
+	return nil
+}
+
 func (u *usage) add(now time.Time, quota Quota, events, bytes int64) {
 	u.events = paidOff(u.events, now, events, quota.Events)
 	u.bytes = paidOff(u.bytes, now, bytes, int64(quota.Bytes))

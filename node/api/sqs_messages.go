@@ -102,10 +102,20 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	if len(got) == 0 {
 		return nil, c.queueError(q, err)
 	}
+	bytes := dataBytes(got)
+	c.deps.Access.Owe(c.actor, int64(len(got)), bytes)
 	if client.Err() != nil || c.r.Context().Err() != nil {
 		return nil, c.giveBack(ctx, q, got)
 	}
+	c.hold(bytes)
 	return c.leasedOf(q, got), nil
+}
+
+func dataBytes(got []emit.Received) (bytes int64) {
+	for _, r := range got {
+		bytes += int64(len(r.Event.Data))
+	}
+	return bytes
 }
 
 // giveBack ends the leases of a client that has left while they were committed.
@@ -121,17 +131,14 @@ func (c *sqsCall) giveBack(ctx context.Context, q sqs.Queue, got []emit.Received
 }
 
 func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
-	all, handles, bytes := make([]sqs.Leased, len(got)), c.deps.Queues.Handles(queueOf(q)), int64(0)
+	all, handles := make([]sqs.Leased, len(got)), c.deps.Queues.Handles(queueOf(q))
 	for i, r := range got {
 		all[i] = sqs.Leased{
 			Handle: handles.Of(r.Receipt), Position: r.Position, Event: r.Event, Receives: r.Attempt, FirstReceived: time.Unix(0, r.First),
 			Trace: c.deps.TraceReceive(q.Channel.Name, q.Emitter.Name, r),
 		}
 		all[i].ID, all[i].Sent = c.deps.Queues.Origin(r.Event, r.Position, r.Accepted)
-		bytes += int64(len(r.Event.Data))
 	}
-	c.hold(bytes)
-	c.deps.Access.Owe(c.actor, int64(len(got)), bytes)
 	return all
 }
 
@@ -173,11 +180,7 @@ func (c *sqsCall) chargeExtensions(all []emit.Settlement) error {
 	if !slices.ContainsFunc(all, func(s emit.Settlement) bool { return !s.Acknowledge && s.Lease > 0 }) {
 		return nil
 	}
-	if over := c.deps.Access.Charge(c.actor, 0, 0); over != nil && over.RetryAfter > extensionCredit {
-		return c.refuse(quotaProblem(over))
-	}
-	c.deps.Access.Owe(c.actor, int64(len(all)), 0)
-	return nil
+	return c.refuse(quotaProblem(c.deps.Access.ChargeOnCredit(c.actor, int64(len(all)), extensionCredit)))
 }
 
 // Count implements sqs.Messages.

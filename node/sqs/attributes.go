@@ -178,7 +178,9 @@ func checkPolicy(value string) string {
 }
 
 func denies(policy string) bool {
-	for tokens := json.NewDecoder(strings.NewReader(policy)); ; {
+	tokens := json.NewDecoder(strings.NewReader(policy))
+	tokens.UseNumber() // or a huge number would end the search
+	for {
 		if token, err := tokens.Token(); err != nil || token == "Deny" {
 			return err == nil
 		}
