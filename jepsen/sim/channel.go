@@ -236,20 +236,30 @@ func (c channel) contract(p plan, e emitter) check.EmitterInfo {
 	if p.Tight { // a full backlog makes dead letters
 		info.Budget = check.Seconds
 	}
-	if !p.Tight && e.Kind != "file" && c.isolates(e) {
+	if !p.Tight && e.Kind != "file" && c.keepsUp(p, e) && c.isolates(e) {
 		info.Prompt = 5 * time.Second
 	}
 	return info
 }
 
+// keepsUp reports whether an emitter is clearly faster than its writers. An at-most-once emitter commits before each
+// attempt, and a bucket takes only ten commits in a row each second.
+func (c channel) keepsUp(p plan, e emitter) bool {
+	announces := c.Semantics == "at-most-once"
+	switch {
+	case e.Limited:
+		return false
+	case announces && p.Bucket:
+		return c.Rate <= 2
+	}
+	return c.Rate <= 10 || e.Concurrency > 1 && !announces
+}
+
 // isolates applies the table "Limits of the isolation" in docs/guides/retries.md.
 func (c channel) isolates(e emitter) bool {
-	hangs := slices.Contains(c.Troubles, history.Hanging)
-	switch {
-	case e.Limited, c.Rate > 10 && (e.Concurrency == 1 || c.Semantics == "at-most-once"):
-		return false // it may just be too slow
-	case len(c.Troubles) == 0:
+	if len(c.Troubles) == 0 {
 		return true
 	}
+	hangs := slices.Contains(c.Troubles, history.Hanging)
 	return e.Batch == 1 && c.Order != "total" && (!hangs || e.Concurrency == 16 && e.Kind == "webhook")
 }

@@ -140,3 +140,9 @@ func TestADestinationGetsEverythingAfterALongOutage(t *testing.T) {
 	require.Greater(t, r.Virtual, outage)
 	require.Equal(t, 3, r.Steps["kill"])
 }
+
+func TestAnEmitterThatCannotKeepUpOnABucketHasNoDeadline(t *testing.T) {
+	c, e := channel{Semantics: "at-most-once", Rate: 10}, emitter{Kind: "webhook", Batch: 1, Concurrency: 1}
+	require.Zero(t, c.contract(plan{Bucket: true}, e).Prompt)
+	require.NotZero(t, c.contract(plan{}, e).Prompt)
+}
