@@ -94,6 +94,9 @@ func (c queueCheck) settled(call, answer *history.Op) {
 	l := m.leases[s.Receives]
 	switch {
 	case l == nil: // the history has a hole
+	case answer.Status == http.StatusBadRequest && !acknowledges && answer.T >= endOf(call):
+		// The node may have asked the owner twice, and the lease of its first try may be over.
+		l.ends = min(l.ends, endOf(call))
 	case answer.Status == http.StatusBadRequest && answer.T < l.ends && (acknowledges || m.ackBegun > answer.T):
 		c.fail("P11: %s refused the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(answer.T), answer.Error)
 	case answer.Type == history.Fail:

@@ -46,3 +46,16 @@ func TestTheCheckOfQueuesFindsEachBrokenPromise(t *testing.T) {
 		require.Contains(t, strings.Join(r.Violations, "\n"), want)
 	}
 }
+
+func TestAChangeMayBeRefusedOnlyIfItTookAsLongAsTheLeaseThatItAskedFor(t *testing.T) {
+	for took, allowed := range map[time.Duration]bool{time.Second: false, 5 * time.Second: true} {
+		seen := []history.Seen{{ID: "a", Receives: 1}}
+		in := Input{Ops: []history.Op{
+			{Seq: 1, F: history.Receive, Type: history.Invoke, Lease: time.Minute},
+			{Seq: 1, F: history.Receive, Type: history.OK, Seen: seen},
+			{Seq: 2, F: history.ChangeLease, Type: history.Invoke, Seen: seen, Lease: 5 * time.Second},
+			{Seq: 2, F: history.ChangeLease, Type: history.Fail, Status: http.StatusBadRequest, T: int64(took)},
+		}}
+		require.Equal(t, allowed, len(checkQueues(in, gather(in.Ops)).Violations) == 0, took)
+	}
+}
