@@ -36,12 +36,13 @@ type SQSConfig struct {
 type sqsPort struct {
 	*API
 	SQSConfig
-	unread unreadAnswers
+	unread   unreadAnswers
+	verifier sqs.Verifier
 }
 
 // SQS returns the handler of the SQS port.
 func (a *API) SQS(cfg SQSConfig) http.Handler {
-	return &sqsPort{API: a, SQSConfig: cfg, unread: unreadAnswers{byCaller: map[string]int64{}}}
+	return &sqsPort{API: a, SQSConfig: cfg, unread: unreadAnswers{byCaller: map[string]int64{}}, verifier: sqs.NewVerifier()}
 }
 
 // sqsCall is one request to the port. It implements sqs.Engine.
@@ -123,7 +124,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 			if body, held, err = c.readBody(); err != nil {
 				return err
 			}
-			return signature.Verify(secret, c.r, body, time.Now())
+			return c.verifier.Verify(signature, secret, c.r, body, time.Now())
 		})
 	}
 	if err != nil {

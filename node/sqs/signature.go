@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 )
 
 // Signature is the claim in a request's Authorization header, by AWS Signature Version 4.
@@ -54,8 +56,33 @@ func ParseSignature(r *http.Request) (s Signature, _ error) {
 	return s, nil
 }
 
+// Verifier checks signatures. It remembers recent signing keys, because deriving one is half of the work.
+// It is safe for concurrent use.
+type Verifier struct {
+	keys *lru.Cache[credential, []byte]
+}
+
+// credential is everything that a signing key depends on. So a replaced secret never finds the old key.
+type credential struct{ secret, scope string }
+
+const rememberedKeys = 1024
+
+// NewVerifier returns a Verifier that knows no key yet.
+func NewVerifier() Verifier {
+	keys, _ := lru.New[credential, []byte](rememberedKeys) // fails only for a size below 1
+	return Verifier{keys}
+}
+
+func signingKey(secret, scope string) []byte {
+	key := []byte("AWS4" + secret)
+	for part := range strings.SplitSeq(scope, "/") {
+		key = mac(key, part)
+	}
+	return key
+}
+
 // Verify returns nil if the holder of the secret has signed this request with this body, at about this time.
-func (s Signature) Verify(secret string, r *http.Request, body []byte, now time.Time) error {
+func (v Verifier) Verify(s Signature, secret string, r *http.Request, body []byte, now time.Time) error {
 	stamp := r.Header.Get("X-Amz-Date")
 	signed, err := time.Parse(dateLayout, stamp)
 	switch {
@@ -68,13 +95,16 @@ func (s Signature) Verify(secret string, r *http.Request, body []byte, now time.
 	if err != nil {
 		return err
 	}
-	key := []byte("AWS4" + secret)
-	for part := range strings.SplitSeq(s.scope, "/") {
-		key = mac(key, part)
+	key, known := v.keys.Get(credential{secret, s.scope})
+	if !known {
+		key = signingKey(secret, s.scope)
 	}
 	want := mac(key, algorithm+"\n"+stamp+"\n"+s.scope+"\n"+hashOf(request))
 	if !hmac.Equal(hex.AppendEncode(nil, want), []byte(s.mac)) {
 		return badSignature.Errorf("the signature does not match; check the secret, and that no proxy changes the host, the path or a signed header")
+	}
+	if !known { // only now, so that a forger displaces no key
+		v.keys.Add(credential{secret, strings.Clone(s.scope)}, key) // the clone lets go of the whole header
 	}
 	return nil
 }

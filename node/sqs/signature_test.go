@@ -25,12 +25,15 @@ func signed(target string) *http.Request {
 	return r
 }
 
+// The tests share one Verifier, so that forgeries meet a remembered key.
+var verifier = NewVerifier()
+
 func verify(r *http.Request, secret, body string, now time.Time) error {
 	s, err := ParseSignature(r)
 	if err != nil {
 		return err
 	}
-	return s.Verify(secret, r, []byte(body), now)
+	return verifier.Verify(s, secret, r, []byte(body), now)
 }
 
 func TestASignatureCoversTheWholeRequestForFifteenMinutes(t *testing.T) {
@@ -53,6 +56,17 @@ func TestASignatureCoversTheWholeRequestForFifteenMinutes(t *testing.T) {
 		require.NoError(t, verify(r, secret, "body", signedAt))
 		change(r)
 		require.Equal(t, http.StatusForbidden, KindOf(verify(r, secret, "body", signedAt)).Status, name)
+	}
+}
+
+func TestARememberedKeyServesOnlyItsOwnSecretAndDay(t *testing.T) {
+	verifier.keys.Purge()
+	for day := range 2 {
+		r, now := httptest.NewRequest(http.MethodPost, "http://node/", nil), signedAt.AddDate(0, 0, day)
+		sqsclient.Sign(r, "key", nil, now)
+		require.NoError(t, verify(r, sqsclient.Secret, "", now))
+		require.Error(t, verify(r, "its replacement", "", now))
+		require.Equal(t, day+1, verifier.keys.Len(), "a refused request leaves no key behind")
 	}
 }
 
