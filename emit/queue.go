@@ -39,17 +39,17 @@ const MaxReceive = 10
 
 // Receive asks a queue for 1 to MaxReceive events.
 type Receive struct {
-	Worker string        `json:"worker"`
-	Most   int           `json:"most"`
-	Lease  time.Duration `json:"lease"`
+	Worker string
+	Most   int
+	Lease  time.Duration
 	// AllOrNone leases nothing unless Most events are ready.
-	AllOrNone bool `json:"-"`
+	AllOrNone bool
 }
 
 // Receipt names one receive of an event. Attempt counts from 1.
 type Receipt struct {
-	Seq     uint64 `json:"seq"`
-	Attempt uint32 `json:"attempt"`
+	Seq     uint64
+	Attempt uint32
 }
 
 // Received is a leased event.
@@ -63,8 +63,8 @@ type Received struct {
 // Settlement acknowledges a received event, or else sets the rest of its lease. A rest of 0 gives the event back.
 type Settlement struct {
 	Receipt
-	Acknowledge bool          `json:"ack,omitempty"`
-	Lease       time.Duration `json:"lease,omitempty"`
+	Acknowledge bool
+	Lease       time.Duration
 }
 
 // Settled is the result of a Settlement. The numbers travel between nodes.

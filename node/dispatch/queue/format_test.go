@@ -22,6 +22,10 @@ var (
 		Receipt: receipt, Position: event.Position{Index: 5, Ordinal: 6}, Accepted: 7, First: 8,
 		Event: &event.Event{ID: "i", Source: "s", Type: "t", DataKind: event.DataText, Data: []byte("a\nb")},
 	}}}
+	asked = request{
+		Queue: Queue{"Q", ref}, Receive: emit.Receive{Worker: "w", Most: 2, Lease: time.Second}, Latest: true,
+		Settlements: []emit.Settlement{{Receipt: receipt, Acknowledge: true, Lease: 1}},
+	}
 )
 
 func fixture(t *testing.T, name string, now []byte) []byte {
@@ -35,10 +39,6 @@ func fixture(t *testing.T, name string, now []byte) []byte {
 }
 
 func TestTheFormatsKeepTheirBytes(t *testing.T) {
-	asked := request{
-		Queue: Queue{"Q", ref}, Receive: emit.Receive{Worker: "w", Most: 2, Lease: time.Second}, Latest: true,
-		Settlements: []emit.Settlement{{Receipt: receipt, Acknowledge: true, Lease: 1}},
-	}
 	q, err := decodeRequest(fixture(t, "request.bin", asked.encode()))
 	require.NoError(t, err)
 	require.Equal(t, asked, q)
@@ -70,6 +70,28 @@ func FuzzAnAnswerKeepsItsEvents(f *testing.F) {
 			again, err := decodeAnswer(a.encode())
 			require.NoError(t, err)
 			require.Equal(t, a.received, again.received)
+		}
+	})
+}
+
+func TestTheOwnerRefusesARequestThatIsCutOrHasAnotherVersion(t *testing.T) {
+	good := asked.encode()
+	for n := range len(good) {
+		_, err := decodeRequest(good[:n])
+		require.Equal(t, n == len(good)-settlementBytes, err == nil, "only a cut between settlements is left to the frame: %d", n)
+	}
+	good[len("Q\n")]++
+	_, err := decodeRequest(good)
+	require.ErrorIs(t, err, errBadRequest)
+}
+
+func FuzzARequestKeepsItsFields(f *testing.F) {
+	f.Add(asked.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if q, err := decodeRequest(b); err == nil {
+			again, err := decodeRequest(q.encode())
+			require.NoError(t, err)
+			require.Equal(t, q, again)
 		}
 	})
 }

@@ -45,8 +45,8 @@ func New(deps Deps) *Service {
 
 // Queue names a queue. Roles depend on the name, and the reference tells it from an earlier queue of that name.
 type Queue struct {
-	Name string              `json:"-"`
-	Ref  delivery.EmitterRef `json:"ref"`
+	Name string
+	Ref  delivery.EmitterRef
 }
 
 // Counts divides the ledger's pending events of a queue.

@@ -12,7 +12,7 @@ import (
 	"penstock/event"
 )
 
-// The methods between nodes. The frame of package peer has the checksum, and a new format gets a new name.
+// The methods between nodes. The frame of package peer has the checksum. The version in a request also covers its answer.
 const (
 	methodReceive = "queue.receive"
 	methodSettle  = "queue.settle"
@@ -21,34 +21,6 @@ const (
 )
 
 var errMalformed = errors.New("malformed answer of the queue's owner")
-
-// request has the fields of all methods.
-type request struct {
-	Queue
-	emit.Receive
-	// Latest asks for a receive that sees every event committed before it.
-	Latest      bool              `json:"latest,omitempty"`
-	Settlements []emit.Settlement `json:"settlements,omitempty"`
-
-	from string // the node that asks
-}
-
-// encode puts the name first, where peerauth finds it.
-//
-//	| name of the queue | 0x0A | JSON |
-func (q request) encode() []byte {
-	text, _ := json.Marshal(q) // cannot fail for these types
-	return append([]byte(q.Name+"\n"), text...)
-}
-
-func decodeRequest(b []byte) (q request, err error) {
-	name, text, _ := bytes.Cut(b, []byte("\n"))
-	if err := json.Unmarshal(text, &q); err != nil {
-		return q, fmt.Errorf("decode a request for a queue: %w", err)
-	}
-	q.Name = string(name)
-	return q, nil
-}
 
 // answer has the results of all methods.
 type answer struct {
