@@ -29,6 +29,9 @@ var closing = map[string]bool{
 	"failed to decode incoming command": true, "failed to flush response": true, "failed to accept connection": true,
 }
 
+// lostQuorum is the one warning of Raft that stays a warning. Nothing else tells the operator why the leader stepped down.
+const lostQuorum = "failed to contact quorum of nodes, stepping down"
+
 // ofPeer reports whether a line is about another node: Raft names it so.
 func ofPeer(args []any) bool {
 	for i := 0; i < len(args); i += 2 {
@@ -64,6 +67,9 @@ func (r *recentLines) allow(msg string) bool {
 func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
 	if level >= hclog.Error && !closing[msg] && !slices.ContainsFunc(args, isRetired) && !(l.Leaves.Load() && ofPeer(args)) {
+		to = slog.LevelWarn
+	}
+	if msg == lostQuorum && !l.Leaves.Load() {
 		to = slog.LevelWarn
 	}
 	if !l.logger.Enabled(context.Background(), to) || to > slog.LevelDebug && !l.recent.allow(msg) {

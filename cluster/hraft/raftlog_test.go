@@ -23,3 +23,15 @@ func TestStoppingNodeDoesNotWarnAboutLostPeers(t *testing.T) {
 	l.Error("failed to take snapshot", "error", "disk")
 	require.Contains(t, out.String(), "level=WARN")
 }
+
+func TestALeaderSaysWhyItStepsDownUnlessItIsStopping(t *testing.T) {
+	for _, stopping := range []bool{false, true} {
+		var out bytes.Buffer
+		l := NewLogger(slog.New(slog.NewTextHandler(&out, nil)))
+		l.Leaves.Store(stopping)
+		l.Warn("failed to contact", "server-id", "n2")
+		require.Empty(t, out.String())
+		l.Warn(lostQuorum)
+		require.Equal(t, stopping, out.Len() == 0)
+	}
+}
