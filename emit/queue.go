@@ -42,7 +42,7 @@ type Receive struct {
 	Worker string
 	Most   int
 	Lease  time.Duration
-	// AllOrNone leases nothing unless Most events are ready.
+	// AllOrNone leases nothing unless Most events are ready. The owner sets it, so it does not travel between nodes.
 	AllOrNone bool
 }
 

@@ -3,7 +3,7 @@
 //
 // A request takes four steps:
 //
-//  1. [ParseSignature] and [Signature.Verify] check who has sent it, before anything parses the body.
+//  1. [ParseSignature] and [Verifier.Verify] check who has sent it, before anything parses the body.
 //  2. [Decode] turns either dialect into one [Request] (decode.go, query.go).
 //  3. [Request.Do] checks the parameters, and calls the [Engine]. actions.go has one line for each action.
 //  4. [Encode] turns the result or the [Error] into the request's dialect.

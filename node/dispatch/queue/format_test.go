@@ -3,7 +3,9 @@ package queue
 import (
 	"flag"
 	"os"
+	"reflect"
 	"testing"
+	"testing/quick"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -72,6 +74,17 @@ func FuzzAnAnswerKeepsItsEvents(f *testing.F) {
 			require.Equal(t, a.received, again.received)
 		}
 	})
+}
+
+func TestTheOwnerGetsEveryFieldOfARequest(t *testing.T) {
+	require.NoError(t, quick.Check(func(ref delivery.EmitterRef, worker string, lease time.Duration, latest bool, all [3]emit.Settlement) bool {
+		sent := request{
+			Queue: Queue{"Q", ref}, Receive: emit.Receive{Worker: worker, Most: emit.MaxReceive, Lease: lease},
+			Latest: latest, Settlements: all[:],
+		}
+		got, err := decodeRequest(sent.encode())
+		return err == nil && reflect.DeepEqual(sent, got)
+	}, nil))
 }
 
 func TestTheOwnerRefusesARequestThatIsCutOrHasAnotherVersion(t *testing.T) {

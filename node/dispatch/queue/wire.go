@@ -12,7 +12,8 @@ import (
 	"penstock/event"
 )
 
-// The methods between nodes. The frame of package peer has the checksum. The version in a request also covers its answer.
+// The methods between nodes. The frame of package peer has the checksum.
+// The version in a request also covers its answer. A new version needs a feature level, for rolling upgrades.
 const (
 	methodReceive = "queue.receive"
 	methodSettle  = "queue.settle"
