@@ -322,6 +322,32 @@ func TestOldSnapshotWithoutItsFileCountsAsRemoved(t *testing.T) {
 	require.Len(t, b.store.All(), snapshot.KeepSnapshots)
 }
 
+// watchedState calls restored as soon as readers can see the new state.
+type watchedState struct {
+	*toySM
+	restored func()
+}
+
+func (s watchedState) Restore(r io.Reader) error {
+	defer s.restored()
+	return s.toySM.Restore(r)
+}
+
+// Readers trust each entry up to the applied index. A former leader's log ends with entries that were never committed.
+func TestAnInstalledStateNeverCoversAnUncommittedEntry(t *testing.T) {
+	b := newStoreBench(t, t.TempDir())
+	b.fill(t, 1, 30, 1)
+	b.sm.state = toyState{Index: 10, Term: 1}
+	_, err := b.receive(t, 24, 2, 48, 2)
+	require.NoError(t, err)
+	var below, above error
+	state := watchedState{b.sm, func() { below, above = b.log.GetLog(11, new(raft.Log)), b.log.GetLog(30, new(raft.Log)) }}
+	_, err = b.store.CompleteInstall(state, b.store.Pending(), bytes.NewReader(stateBytes(48, 2)))
+	require.NoError(t, err)
+	require.ErrorIs(t, below, raft.ErrLogNotFound)
+	require.ErrorIs(t, above, raft.ErrLogNotFound)
+}
+
 // After a crash at any step of an installation, the next start either completes it or finds no trace of it.
 func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 	const label, state = 24, 48
@@ -383,7 +409,14 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		require.NoError(t, err)
 		complete(t, b)
 	})
-	t.Run("before the log is reset", func(t *testing.T) {
+	t.Run("between the reset of the log and the state", func(t *testing.T) {
+		b := begin(t)
+		_, err := b.receive(t, label, 2, state, 2)
+		require.NoError(t, err)
+		require.NoError(t, b.log.Reset(label, 2))
+		complete(t, b)
+	})
+	t.Run("after an older version has restored the state first", func(t *testing.T) {
 		b := begin(t)
 		_, err := b.receive(t, label, 2, state, 2)
 		require.NoError(t, err)

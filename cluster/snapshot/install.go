@@ -36,15 +36,15 @@ func MarkerFile(dataDir datadir.Dir) datadir.Sealed {
 
 // CompleteInstall finishes an installation. It can be repeated after a crash at any step:
 //
-//	restore the state → reset the log to the label → remove other snapshots → mark as catching up
+//	reset the log to the label → restore the state → remove other snapshots → mark as catching up
+//
+// The log goes first, because readers trust each entry up to the applied index. The old log may end with entries that
+// were never committed.
 //
 // stale reports whether the discarded log reached the label. Raft's cached last index is then wrong, and
 // the caller must restart Raft (hashicorp/raft#697). A state machine that is past the snapshot keeps its
 // state, because it has applied only committed entries.
 func (s *Store) CompleteInstall(sm State, marker *Marker, data io.Reader) (stale bool, err error) {
-	if err := RestoreState(sm, data); err != nil {
-		return false, err
-	}
 	last, err := s.Log.LastIndex()
 	if err != nil {
 		return false, fmt.Errorf("read the end of the log: %w", err)
@@ -54,6 +54,9 @@ func (s *Store) CompleteInstall(sm State, marker *Marker, data io.Reader) (stale
 			return false, fmt.Errorf("reset the log to %d: %w", marker.LabelIndex, err)
 		}
 		stale = last >= marker.LabelIndex
+	}
+	if err := RestoreState(sm, data); err != nil {
+		return false, err
 	}
 	applied, _ := sm.Applied()
 	return stale, s.installed(marker, applied)
