@@ -206,6 +206,10 @@ func (c *Cluster) watchFiles(ctx context.Context) {
 // Repair starts to repair an unreadable log entry from other nodes. Reads of it fail until that is done.
 func (c *Cluster) Repair(index uint64) { c.repair.Request(index) }
 
+// Committed returns the index up to which this node's log has only committed entries. After a snapshot from another
+// node, it can be below the applied index until the leader has checked the log.
+func (c *Cluster) Committed() uint64 { return c.view.committed() }
+
 // repairNode implements repair.Node.
 type repairNode struct{ *base }
 

@@ -348,6 +348,28 @@ func TestAnInstalledStateNeverCoversAnUncommittedEntry(t *testing.T) {
 	require.ErrorIs(t, above, raft.ErrLogNotFound)
 }
 
+// The log holds the snapshot's label, so it stays. The state has applied entry 48 of term 2.
+func TestAFetchedStateVouchesOnlyForALogThatLeadsToIt(t *testing.T) {
+	for name, c := range map[string]struct{ last, term, committed uint64 }{
+		"the same entries":         {60, 2, 48},
+		"other entries":            {60, 1, 0},
+		"other entries, and fewer": {40, 1, 24},
+	} {
+		b := newStoreBench(t, t.TempDir())
+		b.fill(t, 1, 30, 1)
+		b.fill(t, 31, c.last, c.term)
+		sink, err := b.store.Create(1, 24, 1, oneServer, 1, nil)
+		require.NoError(t, err)
+		sink.(*snapshot.Sink).Fetched = true
+		_, err = sink.Write(stateBytes(48, 2))
+		require.NoError(t, err)
+		require.NoError(t, sink.Close())
+		v := view{replica: b.replica(t)}
+		require.NoError(t, check(v.replica))
+		require.Equal(t, c.committed, v.committed(), name)
+	}
+}
+
 // After a crash at any step of an installation, the next start either completes it or finds no trace of it.
 func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 	const label, state = 24, 48

@@ -68,11 +68,29 @@ func (v *view) term() uint64 {
 	return v.st.term
 }
 
-// committed is the highest index that this node knows to be committed. A leader's Raft counts its own copy before its fsync.
-func (v *view) committed() uint64 {
-	applied, _ := v.replica.State.Applied()
+// committed is the index up to which this node's log has only committed entries. A leader's Raft counts its own copy
+// before its fsync.
+func (v *view) committed() (index uint64) {
+	applied, term := v.replica.State.Applied()
 	if in := v.instance(); in != nil {
-		return max(applied, min(in.raft.CommitIndex(), v.replica.Log.Durable()))
+		index = min(in.raft.CommitIndex(), v.replica.Log.Durable())
+	}
+	if index >= applied {
+		return index
+	}
+	return max(index, v.provenBy(applied, term))
+}
+
+// provenBy returns how much of the log the state proves to be committed. That is usually all up to the applied entry. But
+// a node that fetches a snapshot keeps its own log, which may end with entries that were never committed.
+func (v *view) provenBy(applied, term uint64) uint64 {
+	marker := v.replica.Snapshots.Pending()
+	inLog, err := v.replica.Log.RawTermOf(applied)
+	switch {
+	case err == nil && inLog != term:
+		return 0
+	case err != nil && marker != nil && !marker.Own:
+		return min(applied, marker.LabelIndex)
 	}
 	return applied
 }

@@ -16,15 +16,21 @@ import (
 // readableLog adapts wal.Log for readers. Reading a damaged entry starts its repair in the background.
 type readableLog struct {
 	*wal.Log
-	repair func(index uint64)
+	cluster interface {
+		Committed() uint64
+		Repair(index uint64)
+	}
 }
 
-// GetLog implements logread.Log.
+// GetLog implements logread.Log. An entry that the leader may still replace counts as missing.
 func (l readableLog) GetLog(index uint64, out *raft.Log) error {
+	if index > l.cluster.Committed() {
+		return raft.ErrLogNotFound
+	}
 	err := l.Log.GetLog(index, out)
 	var damage *wal.DamageError
 	if errors.As(err, &damage) {
-		l.repair(index)
+		l.cluster.Repair(index)
 	}
 	return err
 }

@@ -156,8 +156,8 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 			return n, startError(part.name, err)
 		}
 	}
-	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
-	n.history = logread.NewClusterLog(n.cfg.MemberID(), readableLog{n.wal, n.cluster.Repair}, n.machine, n.cluster)
+	n.reader = logread.New(readableLog{n.wal, n.cluster}, n.machine, entryCacheBytes)
+	n.history = logread.NewClusterLog(n.cfg.MemberID(), readableLog{n.wal, n.cluster}, n.machine, n.cluster)
 	n.filters = routing.NewWorkers()
 	n.openTraces()
 	n.openJobs()
