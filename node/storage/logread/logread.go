@@ -54,6 +54,9 @@ func (e *GoneError) Error() string {
 	return fmt.Sprintf("index %d is gone: the first readable index is %d", e.Index, e.First)
 }
 
+// ErrCatchingUp means that the state came from a snapshot, and the leader has not sent or confirmed the entry yet.
+var ErrCatchingUp = errors.New("this node's log has not caught up with its state; try again, or ask another node")
+
 // Reader reads entries. It is safe for concurrent use.
 type Reader struct {
 	log   Log
@@ -153,7 +156,7 @@ func (r *Reader) readError(index uint64, err error) error {
 	if ferr == nil && index < first {
 		return &GoneError{Index: index, First: first}
 	}
-	return fmt.Errorf("read log: index %d: %w", index, err)
+	return fmt.Errorf("read log: index %d: %w: %w", index, ErrCatchingUp, err)
 }
 
 func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
