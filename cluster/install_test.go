@@ -367,6 +367,10 @@ func TestAFetchedStateVouchesOnlyForALogThatLeadsToIt(t *testing.T) {
 		v := view{replica: b.replica(t)}
 		require.NoError(t, check(v.replica))
 		require.Equal(t, c.committed, v.committed(), name)
+
+		_, err = b.receive(t, 70, 2, 80, 2)
+		require.NoError(t, err)
+		require.LessOrEqual(t, v.committed(), c.committed, "%s: a further snapshot proves nothing before it has reset the log", name)
 	}
 }
 

@@ -100,8 +100,12 @@ func TestRecoverRefusesDataThatItCannotKeep(t *testing.T) {
 		require.ErrorIs(t, err, datadir.ErrDamaged)
 		require.ErrorContains(t, err, "nothing to recover")
 
+		// A fetched state lies over a log that no leader has corrected yet.
+		applied, term := n.sm.Applied()
+		_, err = rescue.Plan(cfg, n.log, &toySM{state: toyState{Index: applied, Term: term + 1}})
+		require.ErrorContains(t, err, "never committed")
+
 		// An unreadable tail is cut off and reported as lost. The state covers the entries below it.
-		applied, _ := n.sm.Applied()
 		cfg.Lost = []rescue.LostEntries{{First: applied + 1}, {First: 2, Last: 2}}
 		plan, err := rescue.Plan(cfg, n.log, n.sm)
 		require.NoError(t, err)

@@ -89,10 +89,12 @@ func (v *view) provenBy(applied, term uint64) uint64 {
 	switch {
 	case err == nil && inLog != term:
 		return 0
-	case err != nil && marker != nil && !marker.Own:
+	case err == nil || marker == nil || marker.Own:
+		return applied
+	case v.replica.Log.Holds(marker.LabelIndex, marker.LabelTerm):
 		return min(applied, marker.LabelIndex)
 	}
-	return applied
+	return 0
 }
 
 // lookAhead limits the entries that one call of appliedThrough reads.

@@ -31,6 +31,10 @@ func (r *recovering) inspect() error {
 	for _, m := range r.replica.Snapshots.All() {
 		state, terms[m.StateIndex] = max(state, m.StateIndex), m.StateTerm
 	}
+	if term, err := r.replica.Log.RawTermOf(state); err == nil && term != terms[state] { // after a fetched snapshot
+		return datadir.LogDamaged("entry %d has term %d in the log and %d in the state: the log ends with entries that were never committed; %s",
+			state, term, terms[state], otherWays)
+	}
 	r.plan = &Recovery{
 		At: time.Now().UTC(), Node: r.cfg.NodeID, Cluster: r.cfg.Name, OldClusterID: r.replica.ClusterID().String(),
 		FirstIndex: first, LastIndex: last, State: state, Floor: r.replica.State.Floor(), Rebuilt: r.plan.Rebuilt,
