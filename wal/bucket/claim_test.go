@@ -66,6 +66,23 @@ func TestF01OnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 	})
 }
 
+// A heartbeat that has waited out an outage has an old time. The next one must correct it, although the holder has
+// lost its lease by then, and with it Config.Now.
+func TestAHolderWithoutALeaseStillPassesItsTimeOn(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		holder := newHolder(t, o)
+		time.Sleep(2 * beatEvery)
+		h := <-holder.Writer.head // holds up the heartbeats
+		holder.Writer.cfg.Now = func() time.Time { return time.Time{} }
+		time.Sleep(time.Minute)
+		holder.Writer.head <- h
+		require.NoError(t, holder.Release(t.Context()))
+		h, err := holder.Writer.bucket.existingHead(t.Context())
+		require.NoError(t, err)
+		require.WithinRange(t, h.Time, holderNow().Add(-time.Second), holderNow())
+	})
+}
+
 func TestASlowDiskAddsLittleToATakeOver(t *testing.T) {
 	for _, written := range []int{41, 50, 59} { // the holder dies early, midway or late between two beats
 		simulate(t, func(t *testing.T, o *objects) {

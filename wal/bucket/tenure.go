@@ -47,7 +47,7 @@ func (w *Writer) changeHead(change func(*Head)) error {
 		return w.Err()
 	}
 	change(&h)
-	h.Durable, h.Time = w.Durable(), w.cfg.Now().UTC()
+	h.Durable, h.Time = w.Durable(), w.timeAfter(h.Time)
 	began := time.Now()
 	h, err := w.bucket.writeHead(w.ctx, h)
 	if err != nil {
@@ -62,6 +62,15 @@ func (w *Writer) changeHead(change func(*Head)) error {
 		w.head <- h
 	}
 	return nil
+}
+
+// timeAfter returns the time for the next head. If Config.Now has none, it continues that of the last head. That head
+// may have waited out an outage, and a follower keeps its old time until it gets a newer one.
+func (w *Writer) timeAfter(last time.Time) time.Time {
+	if now := w.cfg.Now(); !now.IsZero() || last.IsZero() {
+		return now.UTC()
+	}
+	return last.Add(w.sinceBeat())
 }
 
 // Release lets a follower take over at once, and closes the writer. The caller must no longer rely on Tenure.
