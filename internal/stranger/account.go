@@ -52,10 +52,7 @@ func (b *Budget) Open(address string) *Account {
 // Close ends all waits, and returns the unspent balance.
 func (a *Account) Close() {
 	a.close()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.budget.book(-max(0, a.mu.balance))
-	a.mu.paid, a.mu.balance = 0, 0
+	a.End()
 }
 
 // Received pays for bytes that the connection has read and not processed yet. p must not be empty. The bytes are free
@@ -100,11 +97,15 @@ func (a *Account) Begin(pipelined bool) error {
 	return a.spend(request)
 }
 
-// End makes the payments so far final.
+// End makes the payments so far final, and returns the unspent balance. So the next request needs a turn of its own.
+// Otherwise hundreds of connections that wake together could each serve several requests at once.
 func (a *Account) End() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.paid = max(0, a.mu.balance)
+	if a.mu.balance > 0 {
+		a.budget.book(-a.mu.balance)
+	}
+	a.mu.paid, a.mu.balance = 0, min(0, a.mu.balance) // a read may be waiting for its turn
 }
 
 func (a *Account) spend(price time.Duration) error {

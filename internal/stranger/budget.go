@@ -10,6 +10,7 @@ package stranger
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,8 @@ type Budget struct {
 	mu sync.Mutex
 	// paidUntil is when the income will have covered all payments. It is in the past while the budget has savings.
 	paidUntil time.Time
+	// streak is the sum of the payments since giveWay last yielded. Refunds do not lower it, because a stranger can time them.
+	streak time.Duration
 }
 
 // queue is the turns of some addresses.
@@ -82,7 +85,26 @@ func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time
 	case wait < -burst/2 && isNew:
 		b.regular.addresses.Add(address, struct{}{})
 	}
+	b.giveWay(cost)
 	return nil
+}
+
+// giveWay lets the node's other goroutines run, once for each maxTurn of payments. The caller holds its turn, so
+// the strangers behind it stay parked.
+//
+// Prices alone do not protect Raft's heartbeats. No stranger sleeps while the budget has savings, and a slow or shared
+// machine may never use the savings up. Hundreds of connections would then be ready to run, each for 10 ms.
+func (b *Budget) giveWay(cost time.Duration) {
+	b.mu.Lock()
+	b.streak += cost
+	due := b.streak >= maxTurn
+	if due {
+		b.streak = 0
+	}
+	b.mu.Unlock()
+	if due {
+		runtime.Gosched()
+	}
 }
 
 func (b *Budget) queueOf(address string) *cores.Slots {

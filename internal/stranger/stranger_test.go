@@ -3,6 +3,7 @@ package stranger
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -72,7 +73,7 @@ func TestSec01StrangersGetAnEighthOfTheCores(t *testing.T) {
 		"handshakes": {Handshake, func(b *Budget, i int) error { _, err := visit(b, fmt.Sprint(i), false); return err }},
 		"requests":   {request, func(_ *Budget, i int) error { defer kept[i].End(); return kept[i].Begin(false) }},
 		"bytes":      {16 << 10 * perByte, func(_ *Budget, i int) error { return kept[i].Received(body) }},
-		"heavy work": {5 * maxTurn, func(_ *Budget, i int) error { return Spend(With(context.Background(), kept[i]), 5*maxTurn) }},
+		"heavy work": {2 * maxTurn, func(_ *Budget, i int) error { return Spend(With(context.Background(), kept[i]), 2*maxTurn) }},
 		"pipelined requests with a token": {request, func(_ *Budget, i int) error {
 			defer Vouch(With(context.Background(), kept[i]))
 			return kept[i].Begin(true)
@@ -130,4 +131,53 @@ func TestSec01HonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The budget of 10,000 cores never runs out, like that of a machine that is slower than the prices say.
+func TestSec01AHeartbeatDoesNotWaitBehindStrangersWhileTheBudgetHasSavings(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const connections, pipelined = 100, 200
+	b := NewBudget(10_000)
+	var served atomic.Int64
+	var wg sync.WaitGroup
+	start := make(chan struct{})
+	for range connections {
+		wg.Go(func() {
+			a := b.Open("192.0.2.1")
+			defer a.Close()
+			<-start
+			for range pipelined {
+				if err := a.Begin(true); err != nil {
+					t.Error(err)
+				}
+				served.Add(1)
+			}
+		})
+	}
+	close(start)
+	var longest int64
+	for before := served.Load(); before < connections*pipelined; before = served.Load() {
+		runtime.Gosched() // the heartbeat is ready to run
+		longest = max(longest, served.Load()-before)
+	}
+	wg.Wait()
+	require.Positive(t, longest)
+	require.Less(t, longest, int64(pipelined), "requests that were served while one heartbeat waited")
+}
+
+func TestSec05TheAdvanceOfAConnectionPaysOnlyForItsFirstRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(1)
+		a := b.Open("192.0.2.1")
+		defer a.Close()
+		require.NoError(t, a.Received([]byte("POST")))
+		b.book(burst) // a flood takes the savings
+		require.NoError(t, a.Begin(false))
+		debt := b.book(0)
+		a.End()
+		require.Less(t, b.book(0), debt, "the budget gets the rest of the advance back")
+		require.Zero(t, b.Waited())
+		require.NoError(t, a.Begin(true))
+		require.Positive(t, b.Waited())
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -38,6 +39,7 @@ func LimitsOf(l config.Limits) Limits {
 type Listener struct {
 	net.Listener
 	strangers *stranger.Budget
+	accepted  atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -84,9 +86,16 @@ func (l *Listener) resize(limits Limits) {
 	l.mu.freed.Broadcast()
 }
 
+// After acceptBatch connections, Accept lets the node's other goroutines run. Each connection starts a goroutine, and
+// Raft's heartbeats would otherwise wait behind a whole backlog of them.
+const acceptBatch = 16
+
 // Accept implements net.Listener. It blocks while no connection fits.
 func (l *Listener) Accept() (net.Conn, error) {
 	for {
+		if l.accepted.Add(1)%acceptBatch == 0 {
+			runtime.Gosched()
+		}
 		if !l.room() {
 			return nil, net.ErrClosed
 		}

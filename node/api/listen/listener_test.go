@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"runtime"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -191,4 +193,25 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 
 func tryPath(c net.Conn, path string) {
 	_, _ = io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
+}
+
+// backlog is a listener that always has a connection waiting.
+type backlog struct{ net.Listener }
+
+func (backlog) Accept() (net.Conn, error) {
+	c, _ := net.Pipe()
+	return c, nil
+}
+
+func TestSec05OtherGoroutinesRunWhileTheListenerEmptiesItsBacklog(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	l := Limit(backlog{}, Limits{Served: 1, PerAddress: 1})
+	var heartbeat atomic.Bool
+	go heartbeat.Store(true)
+	for range 100 {
+		c, err := l.Accept()
+		require.NoError(t, err)
+		require.NoError(t, c.Close())
+	}
+	require.True(t, heartbeat.Load())
 }
