@@ -26,11 +26,17 @@ type LazyLog struct {
 // read ends the calling goroutine. Nothing is applied without the entry, and the shutdown stays clean.
 func (l *LazyLog) GetLog(index uint64, e *raft.Log) error {
 	err := l.read(index, e)
-	if err != nil && l.Over() {
+	if err != nil && (l.Over() || l.failed()) {
 		l.abandoned.Store(true)
 		runtime.Goexit()
 	}
 	return err
+}
+
+// failed reports whether the log refuses every call. Raft sees that only if the process outlives the node, as in the simulator.
+func (l *LazyLog) failed() bool {
+	_, err := l.LastIndex()
+	return err != nil
 }
 
 // Abandoned reports whether LazyLog.GetLog has ended one of Raft's goroutines.

@@ -69,3 +69,23 @@ func TestRaftStopsAfterAFailedReadEndedItsSender(t *testing.T) {
 		require.NoError(t, leader.Shutdown().Error()) // synctest reports a deadlock if a goroutine is left
 	})
 }
+
+// failedLog fails every call, as after a failed fsync.
+type failedLog struct{ Log }
+
+func (failedLog) GetLog(uint64, *raft.Log) error { return io.ErrUnexpectedEOF }
+func (failedLog) LastIndex() (uint64, error)     { return 0, io.ErrUnexpectedEOF }
+
+func TestRaftGetsNoErrorToPanicOverFromALogThatHasFailed(t *testing.T) {
+	returns := func(disk Log) bool {
+		no := func() bool { return false }
+		log, result := &LazyLog{LogStore: NewLogStore(disk), Leads: no, Over: no}, make(chan error)
+		go func() {
+			defer close(result)
+			result <- log.GetLog(1, new(raft.Log))
+		}()
+		return <-result != nil
+	}
+	require.False(t, returns(failedLog{}))
+	require.True(t, returns(&failingLog{InmemStore: raft.NewInmemStore()}), "a working log reports a missing entry")
+}
