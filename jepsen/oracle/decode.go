@@ -2,6 +2,7 @@ package oracle
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -29,6 +30,13 @@ func walk(fsys vfs.FS, dir string, fn func(record) error) error {
 	return wal.Walk(fsys, dir, func(r wal.Record) error {
 		return fn(record{index: r.Index, term: r.Term, typ: uint8(r.Type), data: r.Data})
 	})
+}
+
+// onlyStray reports whether an error of walk names a stray sector and nothing else.
+func onlyStray(err error) bool {
+	all, joined := err.(interface{ Unwrap() []error })
+	var damage *wal.DamageError
+	return joined && len(all.Unwrap()) == 1 && errors.As(err, &damage) && damage.Kind == wal.DamageStray
 }
 
 // decode turns one record into what this package looks at.

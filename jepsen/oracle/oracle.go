@@ -88,6 +88,8 @@ type Log struct {
 	Holders []Holder `json:"holders,omitempty"`
 	// Problem is why the log could not be read to its end; empty when it could.
 	Problem string `json:"problem,omitempty"`
+	// Stray is set if Problem names only a bad sector in the unused space after the last entry.
+	Stray bool `json:"stray,omitempty"`
 }
 
 // Accepted is one event that counts.

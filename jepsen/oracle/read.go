@@ -14,7 +14,7 @@ func Read(fsys vfs.FS, node, dir string) *Log {
 		return nil
 	})
 	if err != nil {
-		l.Problem = err.Error()
+		l.Problem, l.Stray = err.Error(), onlyStray(err)
 	}
 	return l
 }

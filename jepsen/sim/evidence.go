@@ -122,10 +122,20 @@ func (r *run) evidence() check.Input {
 	return in
 }
 
+// readLog excuses a stray sector if a step has flipped a bit. A running node reads no unused space, so a bit in a spare
+// segment stays until an entry overwrites it. The log then counts as whole, and the checkers excuse no missing entry.
+func (h *host) readLog() *oracle.Log {
+	l := oracle.Read(h.disk, h.name, dataDir+"/wal")
+	if l.Stray && h.flipped {
+		l.Problem, l.Stray = "", false
+	}
+	return l
+}
+
 func (r *run) readDisks(in *check.Input) {
 	for _, h := range r.hosts {
 		if !r.plan.Bucket {
-			in.Logs[h.name] = oracle.Read(h.disk, h.name, dataDir+"/wal")
+			in.Logs[h.name] = h.readLog()
 		}
 		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir))
 		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir+"-before"))

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -56,6 +57,7 @@ func damageDisk(a *act) {
 			a.confirm("cut at %v", s)
 		case found:
 			s.flip(h.disk, 1<<a.IntN(8))
+			h.flipped = h.flipped || strings.Contains(s.path, ".seg")
 			a.confirm("a bit in %v", s)
 		}
 	}))
