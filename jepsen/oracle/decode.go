@@ -32,11 +32,14 @@ func walk(fsys vfs.FS, dir string, fn func(record) error) error {
 	})
 }
 
-// onlyStray reports whether an error of walk names a stray sector and nothing else.
-func onlyStray(err error) bool {
+// strayAt returns Log.StrayAt for an error of walk.
+func strayAt(err error) int {
 	all, joined := err.(interface{ Unwrap() []error })
 	var damage *wal.DamageError
-	return joined && len(all.Unwrap()) == 1 && errors.As(err, &damage) && damage.Kind == wal.DamageStray
+	if joined && len(all.Unwrap()) == 1 && errors.As(err, &damage) && damage.Kind == wal.DamageStray {
+		return int(damage.Offset)
+	}
+	return 0
 }
 
 // decode turns one record into what this package looks at.

@@ -88,8 +88,9 @@ type Log struct {
 	Holders []Holder `json:"holders,omitempty"`
 	// Problem is why the log could not be read to its end; empty when it could.
 	Problem string `json:"problem,omitempty"`
-	// Stray is set if Problem names only a bad sector in the unused space after the last entry.
-	Stray bool `json:"stray,omitempty"`
+	// StrayAt is set if Problem names only one sector, after the last whole batch. It is the byte offset of that
+	// sector's block in the newest segment.
+	StrayAt int `json:"stray_at,omitempty"`
 }
 
 // Accepted is one event that counts.

@@ -14,7 +14,7 @@ func Read(fsys vfs.FS, node, dir string) *Log {
 		return nil
 	})
 	if err != nil {
-		l.Problem, l.Stray = err.Error(), onlyStray(err)
+		l.Problem, l.StrayAt = err.Error(), strayAt(err)
 	}
 	return l
 }

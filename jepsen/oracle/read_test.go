@@ -33,10 +33,10 @@ func TestAFlippedBitAfterTheLastEntryLeavesALogWhole(t *testing.T) {
 
 	l := flip(len(content) - 1)
 	require.Contains(t, l.Problem, "invalid tag")
-	require.True(t, l.Stray)
+	require.Equal(t, len(content)-wal.SegmentStep, l.StrayAt)
 	require.Len(t, l.Entries, 1)
 
 	l = flip(bytes.Index(content, data))
 	require.NotEmpty(t, l.Problem)
-	require.False(t, l.Stray, "the second bit is in an entry")
+	require.Zero(t, l.StrayAt, "the second bit is in an entry")
 }

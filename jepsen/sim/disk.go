@@ -71,6 +71,9 @@ func (p *process) mustHaveEnded() {
 	}
 }
 
+// The units of a segment. Each sector ends with a tag, which tells one use of the file from another.
+const sectorBytes, blockBytes = 512, 4096
+
 // spot is one used byte of a file.
 type spot struct {
 	path    string
@@ -101,8 +104,8 @@ func drawSpot(d dice, disk *memfs.FS, part string) (spot, bool) {
 
 // flip inverts bits of the byte, unless the file has changed around it. So a second call undoes the first.
 func (s spot) flip(disk *memfs.FS, bits byte) (done bool) {
-	from := max(s.at-64, 0)
-	if now, _ := vfs.ReadFile(disk, s.path); len(now) <= s.at || !bytes.Equal(now[from:s.at+1], s.content[from:s.at+1]) {
+	from, to := max(s.at-64, 0), min(s.at-s.at%sectorBytes+sectorBytes, len(s.content))
+	if now, _ := vfs.ReadFile(disk, s.path); len(now) < to || !bytes.Equal(now[from:to], s.content[from:to]) {
 		return false
 	}
 	s.content[s.at] ^= bits
@@ -145,7 +148,7 @@ func filesBelow(disk vfs.FS, dir string) (paths []string) {
 
 // wipe empties the data directory. The caller holds mu, and the node is down.
 func (h *host) wipe() {
-	h.flipped = false
+	h.flipped = nil
 	must(vfs.RemoveAll(h.disk, dataDir))
 	must(h.disk.SyncDir("/"))
 }

@@ -122,12 +122,11 @@ func (r *run) evidence() check.Input {
 	return in
 }
 
-// readLog excuses a stray sector if a step has flipped a bit. A running node reads no unused space, so a bit in a spare
-// segment stays until an entry overwrites it. The log then counts as whole, and the checkers excuse no missing entry.
-func (h *host) readLog() *oracle.Log {
-	l := oracle.Read(h.disk, h.name, dataDir+"/wal")
-	if l.Stray && h.flipped {
-		l.Problem, l.Stray = "", false
+// excuseStray accepts a stray sector in a block where a step has flipped a bit. A running node reads no unused space, so
+// a bit in a spare segment stays until an entry overwrites it. The log then counts as whole, and is checked in full.
+func excuseStray(l *oracle.Log, flipped []int) *oracle.Log {
+	if l.StrayAt > 0 && slices.ContainsFunc(flipped, func(at int) bool { return at-at%blockBytes == l.StrayAt }) {
+		l.Problem, l.StrayAt = "", 0
 	}
 	return l
 }
@@ -135,7 +134,7 @@ func (h *host) readLog() *oracle.Log {
 func (r *run) readDisks(in *check.Input) {
 	for _, h := range r.hosts {
 		if !r.plan.Bucket {
-			in.Logs[h.name] = h.readLog()
+			in.Logs[h.name] = excuseStray(oracle.Read(h.disk, h.name, dataDir+"/wal"), h.flipped)
 		}
 		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir))
 		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir+"-before"))

@@ -46,7 +46,7 @@ type host struct {
 	mu       sync.Mutex // no holder waits
 	id       string     // of the node; it changes with a new disk
 	disk     *memfs.FS
-	flipped  bool // a bit in a segment, since the last wipe
+	flipped  []int // offsets of the bytes that steps changed in segments, since the last wipe
 	capacity int64
 	process  *process // nil while the node is down
 	holds    int      // faults that keep it down

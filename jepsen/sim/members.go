@@ -57,7 +57,9 @@ func damageDisk(a *act) {
 			a.confirm("cut at %v", s)
 		case found:
 			s.flip(h.disk, 1<<a.IntN(8))
-			h.flipped = h.flipped || strings.Contains(s.path, ".seg")
+			if strings.Contains(s.path, ".seg") {
+				h.flipped = append(h.flipped, s.at)
+			}
 			a.confirm("a bit in %v", s)
 		}
 	}))
