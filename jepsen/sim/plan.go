@@ -120,7 +120,8 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 	favour(p.Bucket, 2, "bucket-away", "bucket-away", "bucket-flaky")
 	favour(p.Timed, 2, "clocks", "clocks", "transfer") // a wrong clock matters when its node begins to lead
 	favour(p.Bucket, 2, "bucket-away")
-	favour(!calm, 3, "damage", "damage", "damage-only-copy")
+	favour(!calm, 3, "damage", "damage")
+	favour(!calm, 1, "damage-only-copy") // few plans have a lone node
 	favour(!calm, 4, "power", "power")
 	favour(!calm, 8, "job-delivered")
 	favour(slices.ContainsFunc(p.Channels, channel.parks), 2, "discard", "replay")
@@ -131,17 +132,20 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 }
 
 // drawSteps lets a fault of the emitter's owner follow some of the steps that act on an emitter.
+// It follows a job more often, because most jobs end before a new owner takes over.
 func (p *plan) drawSteps(d dice, kinds []kind, calm bool) {
 	add := func(at time.Duration, kind, target string) {
 		lasts := d.upTo(pick(d, time.Second, 5*time.Second, 20*time.Second, 40*time.Second))
 		p.Steps = append(p.Steps, step{At: at, For: lasts, Kind: kind, Target: target, Seed: d.Uint64()})
 	}
-	gap, chases := pick[time.Duration](d, 2, 5, 5, 15, 40)*time.Second, !calm && len(peers(*p)) > 0 && d.oneIn(2)
+	mayFailOver := !calm && len(peers(*p)) > 0
+	gap, chases := pick[time.Duration](d, 2, 5, 5, 15, 40)*time.Second, mayFailOver && d.oneIn(2)
 	for at := d.upTo(2 * gap); at < p.Time && len(kinds) > 0; at += d.upTo(2 * gap) {
 		k := pick(d, kinds...)
 		target := pick(d, k.targets(*p)...)
 		add(at, k.name, target)
-		if chases && p.channelOf(target) != "" && d.oneIn(3) {
+		chasesJob := mayFailOver && k.name == "job-delivered" && !d.oneIn(3)
+		if chasesJob || chases && p.channelOf(target) != "" && d.oneIn(3) {
 			at += d.upTo(2 * time.Second)
 			add(at, pick(d, "kill", "restart", "partition"), "owner")
 		}
