@@ -19,7 +19,7 @@ type plan struct {
 
 	Fsync time.Duration // the longest fsync of a healthy disk
 	Scan  time.Duration // between scheduled replays
-	Keep  bool          // delivered events stay readable; otherwise the log is cut behind snapshots
+	Keep  bool          // delivered events stay readable for an hour; otherwise the log is cut behind snapshots
 	Tight bool          // the log is small enough to fill up
 
 	// These add the fault harness's channels for source offsets and for windows, and a channel that is flooded with poison.
