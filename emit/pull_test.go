@@ -250,3 +250,18 @@ func TestANewOwnerSearchesForTheEventOfAReceiptUnlessItIsResolved(t *testing.T) 
 		require.EqualValues(t, far-1, q.receiveAll(far-1))
 	})
 }
+
+func TestAQueueKeepsNothingOfEventsThatHaveLeft(t *testing.T) {
+	queueTest(t, func(t *testing.T, q *queueHarness) {
+		q.spend(1)
+		q.put(1)
+		q.gives(2)
+		q.acknowledge(2, 1)
+		var p *pull
+		require.NoError(t, q.control.call(t.Context(), func(r *runner) { p = r.starter.(*pull) }))
+		q.halt()
+		require.Empty(t, p.messages)
+		require.Zero(t, p.counts)
+		require.Equal(t, memory{limit: p.memory.limit}, p.memory)
+	})
+}

@@ -117,3 +117,25 @@ func TestTheDeadLetterOfADelayedEventHasItsPayloadAndItsBatchID(t *testing.T) {
 		require.Equal(t, []string{"e1", "c1"}, []string{q.letters[0].Event.ID, q.letters[0].BatchID})
 	})
 }
+
+func TestDelaysThatHaveTakenAllTheRoomStillEnd(t *testing.T) {
+	queueTest(t, func(t *testing.T, q *queueHarness) {
+		r := q.idleRunner(q.cfg)
+		r.deps.Room = NewRoom(0)
+		for seq := uint64(1); r.hasRoom(); seq++ {
+			r.delays.heap.Push(delayed{seq: seq})
+		}
+		r.admitDelayed()
+		require.Equal(t, readyAhead, r.waiting)
+	})
+}
+
+func TestTheMemoryOfDelaysIsGivenBackInAFewSteps(t *testing.T) {
+	h, sizes := make(delayHeap, 20_000), map[int]bool{}
+	for len(h) > 0 && len(sizes) < 5 {
+		h.Pop()
+		sizes[cap(h)] = true
+	}
+	require.Zero(t, len(h))
+	require.Less(t, cap(h), 2000)
+}
