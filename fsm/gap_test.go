@@ -80,3 +80,13 @@ func TestAPausedSourceThatIsRemovedAtAGapLeavesNoRow(t *testing.T) {
 	r.apply(command.ChannelDelete{Name: "c"})
 	require.Empty(t, r.reopen().Sources())
 }
+
+func TestANewSpecWithdrawsTheDecisionToSkipAGap(t *testing.T) {
+	r, _ := withGap(t)
+	open := r.source().Gap
+	r.decide(true)
+	changed := withSource(nil)
+	changed.Sources[0].Plugin = spec.Plugin{Name: "other"}
+	r.put(changed)
+	require.Equal(t, open, r.reopen().Sources()[0].Gap)
+}

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -79,4 +81,85 @@ func TestARestoredClusterGivesNewMessageIDsOnlyToNewEvents(t *testing.T) {
 	_, ok = r.m.PositionOfMessage(nextID)
 	require.False(t, ok)
 	require.Equal(t, "00000000-0063-8000-80ab-000000000000", r.m.MessageID(next))
+}
+
+func TestARedriveMayNotLeadBackToItsQueue(t *testing.T) {
+	// "AB" is the queue A with a redrive to B.
+	channel := func(name, queues string) spec.Channel {
+		all := []spec.Emitter{fileEmitter("out", 1, 0, 0)}
+		for _, q := range strings.Fields(queues) {
+			e := spec.NewQueue(strings.ToLower(q[:1]), q[:1])
+			e.Queue.Redrive, e.Retry.MaxAttempts = q[1:], 1
+			all = append(all, e)
+		}
+		return channelOf(name, all...)
+	}
+	for _, c := range []struct{ elsewhere, before, after, circles string }{
+		{"", "", "AB BC C", ""},
+		{"", "", "AB BX", ""},
+		{"", "", "AB BA", "A"},
+		{"", "", "AB BC CB", "B"},
+		{"BC CD DA", "", "AB", "A"},
+		{"BC CD D", "", "AB", ""},
+		{"BC", "AB C", "AB CA", "A"},
+		{"", "AB B", "A BA", ""},
+	} {
+		r := newHarness(t)
+		r.apply(command.Feature{Level: LevelQueues})
+		require.Equal(t, command.OK, r.put(channel("d", c.elsewhere)).Status)
+		require.Equal(t, command.OK, r.put(channel("c", c.before)).Status)
+		want := channel("c", c.after)
+		if c.circles != "" {
+			slices.Reverse(want.Emitters[:2]) // a queue may come first
+			require.Contains(t, r.m.QueueConflict(&want), "queue "+c.circles+" leads back", c)
+		}
+		require.Equal(t, c.circles == "", r.put(want).Status == command.OK, c)
+	}
+}
+
+func TestAnEmitterBecomesAQueueOrStopsBeingOneOnlyWhileNothingIsPending(t *testing.T) {
+	kinds := []spec.Emitter{spec.NewQueue("e", "Q"), fileEmitter("e", 1, 0, 0)}
+	for i, from := range kinds {
+		r, e := withQueue(t, from)
+		to := channelOf("c", kinds[1-i])
+		r.report(e, command.Outcome{First: 1, Last: 4, Kind: delivery.Delivered})
+		require.Equal(t, command.Malformed, r.put(to).Status)
+		r.report(e, command.Outcome{First: 5, Last: 5, Kind: delivery.Delivered})
+		require.Equal(t, command.OK, r.put(to).Status)
+		_, listed := r.m.Queue("Q")
+		require.Equal(t, from.Queue == nil, listed)
+		require.Equal(t, listed, r.plain(command.Purge{EmitterRef: e.EmitterRef, Last: 5}) == command.OK)
+	}
+}
+
+func TestAPurgeCountsItsEventsFreesTheLogAndIsHarmlessWhenRepeated(t *testing.T) {
+	r, e := withQueue(t, spec.NewQueue("e", "Q"))
+	r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Delivered})
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 5, 0, positions(r.m.Floor(), 0, 5))))
+	for _, discarded := range []string{"4", "0"} {
+		res, err := command.DecodePlainResult(r.apply(command.Purge{EmitterRef: e.EmitterRef, Last: 5})[0])
+		require.NoError(t, err)
+		require.Equal(t, command.PlainResult{Status: command.OK, Message: discarded}, res)
+		require.Equal(t, e.Epoch+1, r.emitter("c", 0).Epoch)
+		require.Zero(t, r.m.CarriedTotal())
+	}
+}
+
+func TestLeasesAndRedrivesAreMalformedBelowTheirLevel(t *testing.T) {
+	for level, want := range map[uint64]command.Status{LevelQueues - 1: command.Malformed, LevelQueues: command.OK} {
+		r := newHarness(t)
+		e, lease := failingBatch(r, level)
+		lease.Class = delivery.ClassLease
+		require.Equal(t, want, r.report(e, lease))
+		require.Equal(t, want, r.report(e, command.Outcome{First: 1, Last: 2, Kind: delivery.Moved}))
+	}
+}
+
+func TestAMessageIDHasOneSpelling(t *testing.T) {
+	m := newHarness(t).m
+	id := m.MessageID(event.Position{Index: 0xAB, Ordinal: 1})
+	for _, text := range []string{id, "", "x", id[:8], id + "00", id + "x", strings.ToUpper(id), strings.ReplaceAll(id, "-", "")} {
+		_, ok := m.PositionOfMessage(text)
+		require.Equal(t, text == id, ok, text)
+	}
 }

@@ -109,6 +109,7 @@ func TestAnOwnerIsOfferedExactlyItsPendingAndDecidedBatches(t *testing.T) {
 					resolved = append(resolved, seq)
 				}
 				same(w, w.m.Resolved(ref, seq) && w.m.Resolved(ref, seq+1), w.m.AllResolved(ref, seq, seq+1), "two resolved events")
+				same(w, seq+1 < e.NextSeq && !w.m.AllResolved(ref, seq+1, e.NextSeq-1), w.m.PendingAfter(ref, seq), "a later event is pending")
 			}
 			same(w, resolved, w.m.ResolvedOf(ref, e.LowWater, e.NextSeq-1), "the resolved events")
 			same(w, e.NextSeq-e.LowWater-uint64(len(resolved)), e.Pending, "the pending events")
@@ -145,6 +146,12 @@ func (w *world) checkStuck(e EmitterInfo, pending []Batch) {
 	for _, state := range []string{StateParked, StateRetrying} {
 		same(w, byState[state], w.m.DeadLetters(e.Channel, e.Emitter, state), "the stuck batches")
 	}
+	var want, got [2]uint64
+	for _, l := range byState[StateParked] {
+		want = [2]uint64{want[0] + 1, want[1] + uint64(l.StuckEvents)}
+	}
+	got[0], got[1] = w.m.Parked(e.EmitterRef)
+	same(w, want, got, "the parked batches and events")
 }
 
 func (w *world) paged(q LetterQuery) (all []DeadLetter) {
@@ -178,6 +185,9 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 			same(w, settled, w.m.SettledBelow(e.EmitterRef), "the settled events")
 			for _, l := range own[:min(len(own), 6)] {
 				same(w, found(l, true), found(w.m.DeadLetterOf(e.EmitterRef, l.Seq)), "a letter by its number")
+				same(w, found(l.Position, true), found(w.m.LetterPosition(e.ChannelIndex, l.Seq)), "the position of a letter")
+				_, placed := w.m.LetterPosition(e.ChannelIndex, l.Seq+1)
+				same(w, slices.ContainsFunc(all, func(x DeadLetter) bool { return x.ChannelIndex == e.ChannelIndex && x.Seq == l.Seq+1 }), placed, "only a letter has one")
 				batch := where(own, func(x DeadLetter) bool { return x.Seq == l.Seq || x.BatchID == l.BatchID && l.BatchID != "" })
 				same(w, batch, w.m.BatchLetters(e.EmitterRef, l.Seq), "the letters of a batch")
 				_, open := w.m.DeadLetterOf(e.EmitterRef, l.Seq+1)
@@ -258,6 +268,7 @@ func TestTheLeaderIsToldOfEveryEventThatHoldsTheFloorAndOfNoOther(t *testing.T) 
 					location = run.Location
 					same(w, x.Position, run.Position(seq), "the position of a carried event")
 					same(w, found(seq, true), found(run.SeqAt(x.Position)), "the number of a carried event")
+					w.checkCarriedAround(c, run, seq)
 				}
 				at, isListed := listed[[2]uint64{c.Index, seq}]
 				w.holds(!isListed || needed[seq] && at == location && at < below, "a listed event is needed, where the list says")
@@ -268,6 +279,31 @@ func TestTheLeaderIsToldOfEveryEventThatHoldsTheFloorAndOfNoOther(t *testing.T) 
 		needed, total := w.m.NeededEstimate(below)
 		w.holds(needed <= total, "the needed bytes are a part of all")
 	})
+}
+
+// checkCarriedAround looks up the run of the carried event seq by position.
+func (w *world) checkCarriedAround(c ChannelInfo, run CarriedRun, seq uint64) {
+	p := run.Position(seq)
+	at, ok := w.m.CarriedAt(c.Index, p)
+	w.holds(ok && at.First == run.First, "the run at a position")
+	before, ok := w.m.CarriedBefore(c.Index, p)
+	first, _ := w.m.Carried(c.Index, 0)
+	w.holds(ok == (seq > first.First) && before.First < seq && (seq == run.First || before.First == run.First), "the run before a position")
+	p.Ordinal++
+	_, ok = run.SeqAt(p)
+	w.holds(ok == (seq < run.Last), "a run has a later event")
+}
+
+func (w *world) checkStretch(c ChannelInfo, seq uint64) {
+	events := w.events[c.Index]
+	x := events[seq-1]
+	s, ok := w.m.StretchAt(c.Index, x.Index, x.stamp)
+	w.holds(ok && s.From <= x.Index && seq <= s.LastSeq, "an event lies in its stretch")
+	last := events[s.LastSeq-1]
+	w.holds(last.stamp == s.LastStamp && last.Index <= s.To && (s.LastSeq == c.Seq || s.To < events[s.LastSeq].Index), "the end of a stretch")
+	same(w, found(s, true), found(w.m.StretchAt(c.Index, x.Index, math.MaxInt64)), "a stretch by its index alone")
+	earlier, ok := w.m.StretchAt(c.Index, math.MaxUint64, x.stamp-1)
+	w.holds(!ok || earlier.From < x.Index, "a stretch by its time alone")
 }
 
 func TestAReaderFindsEveryEventAboveTheHorizon(t *testing.T) {
@@ -283,6 +319,7 @@ func TestAReaderFindsEveryEventAboveTheHorizon(t *testing.T) {
 				from := w.m.SeqFrom(c.Index, x.Index)
 				w.holds(from == c.Seq+1 || events[from-1].Index >= x.Index && events[max(from, 2)-2].Index <= events[from-1].Index, "the first event from an index")
 				w.holds(x.stamp <= w.m.Stamp()-int64(c.Spec.Retention.Keep) || w.m.Kept() <= x.Index, "a young event is kept")
+				w.checkStretch(c, seq)
 			}
 		}
 		for _, j := range where(w.m.Jobs(), func(j Job) bool { return j.FromLog && !j.State.Final() }) {
@@ -381,6 +418,8 @@ func (w *world) checkAudit() {
 	}
 	same(w, found(all[1], true), found(w.m.AuditOf(all[1].ID)), "a record by its id")
 	same(w, all[2:4], w.m.Audit(AuditQuery{After: all[1].Seq, Limit: 2}), "a page of the trail")
+	same(w, all[1:3], w.m.Audit(AuditQuery{After: all[0].Seq, Before: all[3].Seq}), "the records between two")
+	same(w, nil, w.m.Audit(AuditQuery{After: all[3].Seq, Before: all[0].Seq}), "an empty range")
 	newest := where(all[1:], func(r AuditRecord) bool { return r.Action != "job.end" })
 	slices.Reverse(newest)
 	same(w, newest, w.m.Audit(AuditQuery{After: all[0].Seq, Newest: true, Action: "dlq.*", Limit: 1000}), "the newest records")

@@ -268,3 +268,18 @@ func TestResolvedLettersAreRememberedWithinABound(t *testing.T) {
 }
 
 func canonical(c spec.Channel) []byte { return c.Canonical() }
+
+func TestAnIterationOverLettersIgnoresTheLimitAndMayEndEarly(t *testing.T) {
+	r := newHarness(t)
+	r.buried(2100)
+	letters := r.m.Letters(LetterQuery{State: StateDead, Limit: 1})
+	for stopAt, want := range map[uint64]uint64{0: 2100, 3: 3} {
+		var n uint64
+		for l := range letters {
+			if n++; l.Seq != n || n == stopAt {
+				break
+			}
+		}
+		require.Equal(t, want, n)
+	}
+}

@@ -75,3 +75,13 @@ func watchSignals(t require.TestingT, m *Machine) (check func()) {
 		}
 	}
 }
+
+func TestNoEntryLeavesAReaderAsleepThatItConcerns(t *testing.T) {
+	inWorlds(t, 2, func(t *testing.T, w *world) func(uint64, uint64, []byte, [][]byte) {
+		check := watchSignals(t, w.m)
+		return func(uint64, uint64, []byte, [][]byte) {
+			check()
+			check = watchSignals(t, w.m)
+		}
+	})
+}
