@@ -97,3 +97,10 @@ func TestOpenIntentsAreBoundedAndExpire(t *testing.T) {
 	require.Equal(t, AuditUnknown, rec.Result)
 	r.applyIntent(MaxOpenIntents)
 }
+
+func TestAReaderCannotChangeTheTrail(t *testing.T) {
+	r := newHarness(t)
+	byID, _ := r.m.AuditOf(r.applyIntent(1))
+	byID.Targets[0], r.m.Audit(AuditQuery{})[0].Targets[0] = "x", "y"
+	require.Equal(t, []string{"a"}, r.m.Audit(AuditQuery{})[0].Targets)
+}

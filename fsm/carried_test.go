@@ -212,3 +212,35 @@ func TestTheDeliveredStartOfAPendingBatchIsOfferedForCarrying(t *testing.T) {
 	}
 	require.Equal(t, below, r.m.Floor())
 }
+
+func TestCarryingABacklogDoesNotChangeItsSize(t *testing.T) {
+	r, e, at := carryRig(t)
+	size := func() uint64 { return r.m.mu.emitter(e.EmitterRef).unresolvedBytes() }
+	before := size()
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 4, 0, at)))
+	require.InEpsilon(t, before, size(), 0.1)
+	r.report(e, command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered})
+	require.InEpsilon(t, before/2, size(), 0.1)
+}
+
+func TestTheLastOutcomeOfABatchFreesAllItsCarriedEvents(t *testing.T) {
+	for _, order := range [][]uint64{{1, 2}, {2, 1}, {3, 4}, {4, 3}} {
+		r, e, at := carryRig(t)
+		for seq := uint64(1); seq <= 4; seq++ {
+			r.carry(r.carryOf("c", seq, seq, 0, at))
+		}
+		for _, seq := range order {
+			require.EqualValues(t, 4, r.m.CarriedTotal().Events)
+			r.report(e, command.Outcome{First: seq, Last: seq, Kind: delivery.Delivered})
+		}
+		require.EqualValues(t, 2, r.m.CarriedTotal().Events, order)
+	}
+}
+
+func TestTwoCarriedEventsNeverShareAPosition(t *testing.T) {
+	r, _, at := carryRig(t)
+	at[0], at[2] = at[1], at[1]
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 2, 2, 0, at)))
+	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 1, 1, 0, at)))
+	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 3, 3, 0, at)))
+}

@@ -480,3 +480,35 @@ func TestMemoryIsFlatAtTheBound(t *testing.T) {
 	require.Less(t, later, full*11/10)
 	runtime.KeepAlive(s)
 }
+
+// Each channel has one generation, and they are made in the order of their names.
+func TestTheLargestChannelYieldsItsIDsFirstAndOfEqualOnesTheOldest(t *testing.T) {
+	r := newHarness(t)
+	r.bound(MinDedupBound)
+	for _, name := range []string{"a", "b", "c", "d", "empty"} {
+		r.put(channelOf(name))
+	}
+	for i, name := range []string{"d", "a", "b", "c", "c", "d", "b", "c"} {
+		r.send(name, fmt.Sprint(i))
+	}
+	for _, name := range []string{"c", "b", "d", "a"} {
+		for _, over := range []uint64{0, 1} {
+			r.m.mu.dedupBound = r.m.Dedup().Bytes - over // a command cannot set so low a bound
+			r.apply(command.Tick{})
+			c, _ := r.m.Channel(name)
+			require.Equal(t, over == 1, c.DedupKeys == 0, name)
+		}
+	}
+}
+
+func TestNoRequestTakesARefusingChannelBeyondItsShare(t *testing.T) {
+	var statuses []command.Status
+	for bound := uint64(4 << 10); bound < 128<<10; bound += bound / 4 {
+		r := newHarness(t)
+		r.put(exactly("c"))
+		r.m.mu.dedupBound = bound // as if other channels had the rest
+		statuses = append(statuses, r.send("c", "a", "b").Status)
+		require.LessOrEqual(t, r.m.Dedup().Refusing, bound/8*7/8*7)
+	}
+	require.Subset(t, statuses, []command.Status{command.DedupFull, command.OK})
+}

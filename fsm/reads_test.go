@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"os"
@@ -377,12 +378,14 @@ func TestALookUpFindsWhatTheListShows(t *testing.T) {
 	afterEntries(t, func(w *world) {
 		for _, c := range w.m.Channels() {
 			same(w, found(c, true), found(w.m.ChannelByIndex(c.Index)), "a channel by its index")
+			same(w, found(c, true), found(w.m.ChannelIs(c.Name, c.Spec.Canonical())), "a channel by its spec")
 			view := w.m.OffsetsView(c.Name)
 			same(w, w.m.OffsetsVersions()[c.Name], view.Version, "the version of offsets")
 			for _, o := range view.Offsets {
 				same(w, found(o.Offset, true), found(w.m.Offset(c.Name, o.Source, o.Partition)), "an offset")
 			}
 		}
+		w.holds(slices.IsSortedFunc(w.m.Channels(), func(a, b ChannelInfo) int { return cmp.Compare(a.Name, b.Name) }), "channels come by name")
 		owned := w.m.Ownerships()
 		same(w, len(w.m.Emitters())+len(w.m.Sources()), len(owned), "the number of owned things")
 		for _, o := range owned {

@@ -178,3 +178,51 @@ func TestACheckpointIsDueAfterAnEighthOfTheAllowedChanges(t *testing.T) {
 		require.Greater(t, r.m.Unsaved(), int64(entryWeight), "events, outcomes and carries weigh more than an empty entry")
 	}
 }
+
+// The hashes cannot catch a row that was wrong when it was written.
+func TestARowThatContradictsTheStateIsRefusedWithTheReason(t *testing.T) {
+	numbers := func(zeros int, all ...uint64) (b []byte) {
+		for _, n := range all {
+			b = wire.AppendUint(b, n)
+		}
+		return append(b, make([]byte, zeros)...)
+	}
+	_, e, _ := withJob(t)
+	ch, em := e.ChannelIndex, e.EmitterIndex
+	for _, c := range []struct {
+		key    string
+		value  []byte
+		reason string
+	}{
+		{rowKey(tableBatches, ch, em, 9), numbers(1), "no runs"},
+		{rowKey(tableBatches, ch, em, 9), numbers(0, 1, 0, 1), "run of length 0"},
+		{rowKey(tableBatches, ch, 99, 9), numbers(0, 1, 1, 1), "the emitter is missing"},
+		{rowKey(tableCarried, ch, 1), numbers(3), "no carried events"},
+		{rowKey(tablePoints, ch, 9), numbers(1), "no points"},
+		{rowKey(tableClosed, 1), numbers(1), "chunk 1 of 0 letters"},
+		{rowKey(tableClosed, 2), numbers(7, 1), "chunk 2 of 1 letters"},
+		{rowKey(tableClosed, 1), numbers(7*(closedChunk+1), closedChunk+1), "chunk 1 of"},
+		{rowKey(tableDedup, ch, 1), numbers(35*(chunkKeys+1), 1, 1, chunkKeys+1), " keys"},
+		{rowKey(tableGenerations, ch), numbers(4), "the generations have 0 chunks"},
+		{rowKey(tableGenerations, ch), numbers(0, 5, 0, 0, 1, 0, 0, 1, 3), "chunk 5 is missing"},
+		{rowKey(tableTerms, 3), numbers(2, 1), "out of place"},
+		{rowKey(tableOffset, ch), numbers(1), "key: "},
+		{rowKey(tableMeta, 1), numbers(1), "no such row"},
+		{rowKey(tableBounds, 1), numbers(1), "no such row"},
+		{rowKey(tableGaps, 99), numbers(1), "the source is missing"},
+		{rowKey(tableCheckpoints, 99), numbers(1), "the source is missing"},
+	} {
+		r, _, _ := withJob(t)
+		r.m.mu.rememberClosed(closedLetter{})
+		require.ErrorContains(t, r.m.mu.readRow(c.key, c.value), c.reason)
+	}
+}
+
+func TestACheckpointWritesOnlyTheRowsThatHaveChangedSinceTheLast(t *testing.T) {
+	r, _, _ := withJob(t)
+	require.NoError(t, r.m.Checkpoint())
+	clear(r.store.rows)
+	r.apply(command.Tick{})
+	require.NoError(t, r.m.Checkpoint())
+	require.Less(t, len(r.store.rows), 4)
+}
