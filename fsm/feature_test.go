@@ -123,6 +123,8 @@ func TestStateAboveTheFeatureLevelIsFromALaterVersion(t *testing.T) {
 
 func TestForkRaisesTheFeatureLevel(t *testing.T) {
 	r := newHarness(t)
+	r.apply(command.Tick{})
+	r.reopen()
 	r.m.Fork([16]byte{2})
 	r.apply(command.Tick{})
 	require.EqualValues(t, levelForks, r.reopen().Feature())

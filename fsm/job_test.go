@@ -132,3 +132,16 @@ func TestAJobSelectsAGroupFromItsLevelOnAndAfterARestart(t *testing.T) {
 		require.Equal(t, want, [2]uint64{j.Total, j.Last}, "%+v", group)
 	}
 }
+
+func TestAJobClosesPoisonAsFilteredFromItsLevelOn(t *testing.T) {
+	r := newHarness(t)
+	e := r.buried(1)
+	start := command.JobStart{ID: r.applyIntent(1), EmitterRef: e.EmitterRef, Target: e.EmitterIndex, Force: true}
+	require.Equal(t, command.OK, r.plain(start))
+	progress := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 3, Filtered: []uint64{2}}
+	require.Equal(t, command.Malformed, r.plain(progress))
+	r.apply(command.Feature{Level: LevelSelection})
+	require.Equal(t, command.OK, r.plain(progress))
+	row := ledgerOf(t, r.reopen(), "c")[0]
+	require.Equal(t, []uint64{1, 0, 1}, []uint64{row.Dead, row.Poison, row.Filtered})
+}

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -86,13 +85,13 @@ func TestARestoredClusterGivesNewMessageIDsOnlyToNewEvents(t *testing.T) {
 func TestARedriveMayNotLeadBackToItsQueue(t *testing.T) {
 	// "AB" is the queue A with a redrive to B.
 	channel := func(name, queues string) spec.Channel {
-		all := []spec.Emitter{fileEmitter("out", 1, 0, 0)}
+		var all []spec.Emitter
 		for _, q := range strings.Fields(queues) {
 			e := spec.NewQueue(strings.ToLower(q[:1]), q[:1])
 			e.Queue.Redrive, e.Retry.MaxAttempts = q[1:], 1
 			all = append(all, e)
 		}
-		return channelOf(name, all...)
+		return channelOf(name, append(all, fileEmitter("out", 1, 0, 0))...)
 	}
 	for _, c := range []struct{ elsewhere, before, after, circles string }{
 		{"", "", "AB BC C", ""},
@@ -110,7 +109,6 @@ func TestARedriveMayNotLeadBackToItsQueue(t *testing.T) {
 		require.Equal(t, command.OK, r.put(channel("c", c.before)).Status)
 		want := channel("c", c.after)
 		if c.circles != "" {
-			slices.Reverse(want.Emitters[:2]) // a queue may come first
 			require.Contains(t, r.m.QueueConflict(&want), "queue "+c.circles+" leads back", c)
 		}
 		require.Equal(t, c.circles == "", r.put(want).Status == command.OK, c)

@@ -283,3 +283,14 @@ func TestAnIterationOverLettersIgnoresTheLimitAndMayEndEarly(t *testing.T) {
 		require.Equal(t, want, n)
 	}
 }
+
+func TestEachLetterOfARangeIsFoundByItsIDAndKnownAsResolvedAfterADiscard(t *testing.T) {
+	r := newHarness(t)
+	e, intent := r.buried(3), r.applyIntent(1)
+	for _, l := range r.m.DeadLetters("", "", "") {
+		require.Equal(t, l, r.reopen().FindLetter(l.ID).Letter)
+		for _, want := range []delivery.LetterState{done, resolved} {
+			require.Equal(t, want, r.letters(command.Discard{EmitterRef: e.EmitterRef, Intent: intent, Seqs: []uint64{l.Seq}}).States[0])
+		}
+	}
+}

@@ -85,3 +85,15 @@ func TestNoEntryLeavesAReaderAsleepThatItConcerns(t *testing.T) {
 		}
 	})
 }
+
+func TestTheEndOfADrainingEmitterIsAChangeOfTheSetup(t *testing.T) {
+	r := newRouted(t, 1, "")
+	r.accept(1)
+	r.spec.Draining = true
+	r.setFilter("")
+	r.deliver(1, 1)
+	setup := r.m.SetupChanged()
+	r.apply(command.Tick{})
+	require.Empty(t, r.m.Emitters())
+	require.True(t, fired(setup))
+}

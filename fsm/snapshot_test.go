@@ -1,10 +1,16 @@
 package fsm
 
 import (
+	"bufio"
 	"bytes"
+	"fmt"
+	"io"
 	"testing"
+	"testing/iotest"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
 )
 
 func snapshotOf(t require.TestingT, m *Machine) []byte {
@@ -49,4 +55,35 @@ func TestRestoreRefusesADamagedStreamAndKeepsTheOldState(t *testing.T) {
 	require.Equal(t, before, dumpOf(t, other.m))
 	require.NoError(t, other.m.Restore(bytes.NewReader(good)))
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, other.m))
+}
+
+func TestRestoreSaysWhatIsWrongWithAStream(t *testing.T) {
+	r := newHarness(t)
+	r.apply(command.Tick{})
+	good := snapshotOf(t, r.m)
+	start, body := good[:len(snapshotMagic)+4], good[:len(good)-16]
+	with := func(before []byte, turn uint32, block ...byte) io.Reader {
+		b := bytes.NewBuffer(bytes.Clone(before))
+		w := snapshotWriter{w: bufio.NewWriter(b)}
+		w.block(block, turn)
+		require.NoError(t, w.w.Flush())
+		return b
+	}
+	for reason, stream := range map[string]io.Reader{
+		"checksum":           with(body, 1, 0),
+		"the trailer says 0": with(body, ^uint32(0), make([]byte, 8)...),
+		"no such table":      with(body, 0, byte(tableEnd), 0, 0),
+		"damaged snapshot":   with(body, 0, byte(tableMeta), 9),
+		"unexpected EOF":     bytes.NewReader(body),
+		errDisk.Error():      io.MultiReader(bytes.NewReader(body), iotest.ErrReader(errDisk)),
+	} {
+		err := r.m.Restore(stream)
+		require.ErrorIs(t, err, ErrSnapshot, reason)
+		require.ErrorContains(t, err, reason)
+	}
+	require.ErrorAs(t, r.m.Restore(with(start, 0, headVersion+1)), new(*ErrTooNew))
+	for _, unknown := range []byte{0, byte(tableEnd)} {
+		head := append([]byte{headVersion, 1, 1, 1, unknown}, make([]byte, 32)...)
+		require.ErrorContains(t, r.m.Restore(with(start, 0, head...)), fmt.Sprint("table ", unknown))
+	}
 }

@@ -68,3 +68,25 @@ func TestDiscardResolvesAStuckBatchAndNoOtherPendingOne(t *testing.T) {
 	require.Empty(t, r.reopen().DeadLetters("", "", StateParked))
 	require.True(t, r.m.FindLetter(l.ID).Closed)
 }
+
+func TestStuckBatchesComeInPages(t *testing.T) {
+	r := newHarness(t)
+	e, first := failingBatch(r, LevelWaits)
+	next := first
+	next.First, next.Last, next.Wait.Head.Ordinal = 3, 4, 2
+	r.report(e, next, first)
+	q := LetterQuery{State: StateParked, Limit: 1}
+	for _, seq := range []uint64{1, 3} {
+		page, after, more := r.m.DeadLetterPage(q)
+		require.Equal(t, []any{1, seq, seq == 1}, []any{len(page), page[0].Seq, more})
+		q.After = after
+	}
+}
+
+func TestTheWindowWidensWithTheLevelOfWaits(t *testing.T) {
+	for level, want := range map[uint64]uint64{LevelWaits - 1: Window, LevelWaits: wideWindow} {
+		r := newHarness(t)
+		r.apply(command.Feature{Level: level})
+		require.Equal(t, want, r.m.Window())
+	}
+}
