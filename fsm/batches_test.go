@@ -8,6 +8,7 @@ import (
 
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 func TestBatchesOfChangingLengthsSpanRowsThatGoOnceTheyAreResolved(t *testing.T) {
@@ -28,5 +29,24 @@ func TestBatchesOfChangingLengthsSpanRowsThatGoOnceTheyAreResolved(t *testing.T)
 			require.Equal(t, want[step.resolved:], m.Batches(e.EmitterRef, 0, math.MaxInt))
 			require.Len(t, m.mu.emitter(e.EmitterRef).batches.chunks, step.rows)
 		}
+	}
+}
+
+func TestABatchMayFillItsBytesExactlyWhetherItsEventsAreNewOrOld(t *testing.T) {
+	for under, want := range map[spec.Size][]Batch{0: {{1, 2}, {3, 4}}, 1: {{1, 1}, {2, 2}, {3, 3}, {4, 4}}} {
+		r := newHarness(t)
+		keeps := fileEmitter("keeps", 1, 0, 0)
+		r.put(channelOf("c", keeps))
+		r.send("c", "a")
+		r.stamp += pointSpan
+		r.send("c", "b")
+		c, _ := r.m.Channel("c")
+		late := fileEmitter("late", 9, spec.Size(c.Bytes)-under, 1)
+		late.Start = "earliest"
+		r.put(channelOf("c", keeps, late))
+		r.send("c", "c", "d")
+		r.stamp++
+		r.apply(command.Tick{})
+		require.Equal(t, want, r.batches(r.emitter("c", 1)))
 	}
 }

@@ -270,3 +270,21 @@ func TestACommandForSomethingUnknownIsRefusedAndChangesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestCarriedSpansAreBounded(t *testing.T) {
+	r, _, at := carryRig(t)
+	r.m.mu.locations.spans = MaxCarriedSpans - 2
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 2, 0, at)))
+	require.Equal(t, command.TooMany, r.carry(r.carryOf("c", 3, 3, 0, at)))
+}
+
+func TestAClusterWithAllItsChannelsStillTakesChangesToThem(t *testing.T) {
+	r := newHarness(t)
+	other := r.m.mu.channels[r.put(channelOf("other")).Index]
+	for i := range uint64(maxChannels - 2) {
+		r.m.mu.channels[1000+i] = other
+	}
+	require.Equal(t, command.OK, r.put(channelOf("last")).Status)
+	require.Equal(t, command.TooMany, r.put(channelOf("more")).Status)
+	require.Equal(t, command.OK, r.put(channelOf("last", fileEmitter("e", 1, 0, 0))).Status)
+}
