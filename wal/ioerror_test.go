@@ -55,14 +55,10 @@ func inBackground() bool {
 // failEachOperation calls use once for each of its operations, and fails that one. use must then either report the
 // error, or have the same result as without it. It must report a failed write or fsync, and leave no file open.
 func failEachOperation(t *testing.T, img image, use func(vfs.FS) (result string, err error)) {
-	failEachOperationOn(t, func(t *testing.T) vfs.FS { return img.put(t) }, use)
-}
-
-func failEachOperationOn(t *testing.T, newDisk func(*testing.T) vfs.FS, use func(vfs.FS) (result string, err error)) {
 	var want string
 	for n, more := int64(0), true; more && !t.Failed(); n++ {
 		synctest.Test(t, func(t *testing.T) {
-			disk := &countingFS{FS: newDisk(t)}
+			disk := &countingFS{FS: img.put(t)}
 			var seen atomic.Int64
 			var failed errfs.Op
 			result, err := use(errfs.Wrap(disk, func(op errfs.Op) error {

@@ -259,3 +259,20 @@ func TestADroppedSegmentThatCannotBecomeASpareIsRemoved(t *testing.T) {
 		})
 	}
 }
+
+func TestADroppedSegmentCountsAsRetainedWhileTheMarkStillNeedsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &countingFS{FS: memfs.New()}
+		fsys := errfs.Wrap(disk, nil)
+		l := openWith(t, fsys, nil)
+		fill(t, l, 4)
+		fsys.Set(errfs.OnNth(errfs.Sync, markName, 2, errBusy, nil)) // the second slot
+		require.NoError(t, l.DeleteRange(1, 2))
+		l.SetFloor(4)
+		synctest.Wait()
+		require.Len(t, segmentFiles(t, disk), 4)
+		require.EqualValues(t, 4*8*blockSize, l.Stats().RetainedBytes)
+		require.NoError(t, l.Close())
+		require.Zero(t, disk.open.Load())
+	})
+}

@@ -121,6 +121,7 @@ func TestTheCallThatMeetsAnIOErrorReportsItItself(t *testing.T) {
 		call func(*Log) error
 	}{
 		"start":    {small().zero(4), func(*Log) error { return nil }},
+		"reopen":   {small().closed(), func(*Log) error { return nil }},
 		"repair":   {small().zero(1).sealed(5, 6), func(l *Log) error { return l.Repair(drafted(1, 2)) }},
 		"open end": {small().cut(blockSize), func(l *Log) error { return l.Repair(drafted(1)) }},
 		"cut":      {small(), func(l *Log) error { return l.CutAt(1, 0) }},
@@ -267,5 +268,31 @@ func TestASlowScrubRespectsWhatHappensToTheLogMeanwhile(t *testing.T) {
 			require.Equal(t, c.lost, lostRanges(found), what)
 			require.Equal(t, c.lost, lostRanges(l.Damage()), what)
 		})
+	}
+}
+
+func TestACutKeepsExactlyTheDamageBeforeIt(t *testing.T) {
+	both := []string{"1 2 false", "4 4 false"}
+	for _, c := range []struct {
+		at, prevTerm uint64
+		lost         []string
+	}{{1, 0, nil}, {2, 1, []string{"1 1 false"}}, {4, 0, both[:1]}, {5, 0, both}, {6, 0, both}} {
+		mem := small().zero(1).flip(3, 0).image().put(t)
+		l := openDamaged(t, mem)
+		require.NoError(t, l.CutAt(c.at, c.prevTerm), c.at)
+		for _, l := range []*Log{l, openDamaged(t, mem.CrashClone(0, 0))} {
+			require.Equal(t, c.lost, lostRanges(l.Damage()), c.at)
+			require.Equal(t, min(c.at-1, 1), l.Stats().LastTerm)
+			require.NoError(t, errors.Join(l.StoreLog(entry(c.at, 2, 1)), l.Close()))
+		}
+	}
+}
+
+func TestAResetSetsNoIntactFileAside(t *testing.T) {
+	for apart, d := range []*draft{small(), small().zero(1)} {
+		mem := d.sealed(5, 6).image().put(t)
+		l := openDamaged(t, mem)
+		require.NoError(t, errors.Join(l.Reset(9, 1), l.Close()))
+		require.Len(t, filesOf(t, mem).apart, apart)
 	}
 }

@@ -33,11 +33,10 @@ func (img image) plus(name string, content []byte) image {
 }
 
 func TestAStartBypassesThePageCacheOfTheNewestSegmentUnlessTheLogWasClosed(t *testing.T) {
-	closed := func(d *draft) *draft { d.mark.closed = true; return d.marked(5) }
 	for i, c := range []struct {
 		log    *draft
 		number uint64 // of the segment, 0 for none
-	}{{closed(small()), 0}, {small(), 1}, {closed(small()).doubted(), 1}, {small().sealed(5, 6), 2}, {closed(small()).sealed(5, 6), 2}} {
+	}{{small().closed(), 0}, {small(), 1}, {small().closed().doubted(), 1}, {small().sealed(5, 6), 2}, {small().closed().sealed(5, 6), 2}} {
 		var mu sync.Mutex
 		var got, want []errfs.Op
 		l, err := Open(testDir, testConfig(t, withPageCache(c.log.image().put(t), func(op errfs.Op) error {
@@ -209,4 +208,29 @@ func TestALostHeaderIsRebuiltOnlyFromACopyThatCanBeTrusted(t *testing.T) {
 			require.Zero(t, disk.open.Load(), what)
 		})
 	}
+}
+
+func TestALogBelowItsMarkIsShortAfterACutButNotAfterATruncation(t *testing.T) {
+	for kind, short := range map[segmentKind]bool{kindCut: true, kindTruncate: false} {
+		d := small().marked(5).sealed(5, 4)
+		d.mark.lastIndex, d.next.kind = 5, kind
+		require.Equal(t, short, mustOpen(t, d.image().put(t)).Recovery().Short, kind)
+	}
+}
+
+func TestTheErrorForALostNewestFileSaysHowFarTheLogReached(t *testing.T) {
+	const hint = "up to index 2"
+	one := segmentName(1)
+	_, err := small().image().without(one).load(false)
+	require.ErrorContains(t, err, hint)
+	for _, img := range []image{small().image().flipped(one, 0), small().sealed(5, 6).image().without(one)} {
+		_, err = img.load(false)
+		require.NotContains(t, err.Error(), hint)
+	}
+}
+
+func TestAnEmptySpareDoesNotStopAStart(t *testing.T) {
+	mem := small().image().plus(spareName(1), nil).put(t)
+	mustOpen(t, mem)
+	require.NotContains(t, filesOf(t, mem).spares, uint64(1))
 }

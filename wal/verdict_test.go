@@ -6,12 +6,15 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
 
 	"penstock/internal/vfs"
+	"penstock/internal/vfs/errfs"
 )
 
 func (img image) load(tolerate bool) (*loaded, error) {
@@ -78,6 +81,7 @@ func (d *draft) miswritten(block uint32, pos int) *draft {
 }
 
 func (d *draft) marked(end uint32) *draft { d.mark.end = end; return d }
+func (d *draft) closed() *draft           { d.mark.closed = true; return d.marked(5) }
 func (d *draft) doubted() *draft          { d.badSlot = true; return d }
 func (d *draft) cut(size int) *draft      { d.raw = d.raw[:size]; return d }
 
@@ -237,6 +241,9 @@ func TestDamageInASealedSegmentCostsNoIntactEntryAndRevivesNoDeadOne(t *testing.
 		"end below the mark":    {six().marked(6).sealed(5, 6), "conflict@0#1", "conflict@0#1", "12345 conflict@0#1"},
 		"half a block":          {six().sealed(6, 7).cut(6*blockSize - 512), "short-file@5#1", "6 short-file@5#6-6", "12345 short-file@5#1 block@5#6"},
 		"short of dead blocks":  {six().sealed(6, 6).cut(5 * blockSize), "short-file@5#1", "5 short-file@5#0-0", "12345 short-file@5#1"},
+		"lone records in bad blocks": {
+			six().write(6, entry(7, 1, 9)).flip(5, 50).flip(6, 3999).sealed(7, 8).cut(7 * blockSize), "block@5#6", "7 payload@5#6-6", "12345 block@5#6",
+		},
 		"repeated index": {
 			small().write(5, entry(5, 1, 9)).write(6, entry(6, 1, 9)).sealed(7, 7), "record@5#6", "6 record@5#0-0", "1234556 record@5#6",
 		},
@@ -260,11 +267,27 @@ func TestAReadErrorDeepInASegmentIsNeitherHiddenNorTakenForDamage(t *testing.T) 
 	const piece = scanWindow / blockSize
 	filler := &raft.Log{Index: 6, Term: 1, Data: make([]byte, (piece-4)*blockData)}
 	large := func() *draft { return newDraft(piece + 8) }
-	for _, d := range []*draft{large().zero(4), large().flip(3, 0), large().flip(1, 0), large().write(5, filler)} {
-		files := flatFS{files: d.image()}
-		failEachOperationOn(t, func(*testing.T) vfs.FS { return files }, func(fsys vfs.FS) (string, error) {
-			ld, err := load(fsys, testDir, os.O_RDONLY, true, false)
-			return findings(ld, err), err
-		})
+	for i, d := range []*draft{large().zero(4), large().flip(3, 0), large().flip(1, 0), large().write(5, filler), large().write(5, filler).flip(1, 0)} {
+		for n := 1; ; n++ {
+			var fired atomic.Bool
+			fsys := errfs.Wrap(flatFS{files: d.image()}, errfs.OnNth(errfs.Read, "*", n, errBusy, &fired))
+			_, err := load(fsys, testDir, os.O_RDONLY, true, true)
+			if !fired.Load() {
+				require.NoError(t, err)
+				break
+			}
+			require.ErrorIs(t, err, errBusy, "log %d, read %d", i, n)
+		}
 	}
+}
+
+// A producer chooses the payload. Here it has a valid record just where a block begins.
+func TestAPayloadThatLooksLikeARecordIsNeverTakenForOne(t *testing.T) {
+	forged, carrier := headerOf(entry(6, 9, 0)), entry(6, 1, 5000)
+	forged.encode((*[recordHeaderSize]byte)(carrier.Data[blockData-recordHeaderSize:]))
+	log := func() *draft { return small().write(5, carrier).flip(5, 0).sealed(7, 7) }
+	verdicts{
+		"in a good block": {log(), "block@5#6", "6 block@5#6-6", "12345 block@5#6"},
+		"in a bad block":  {log().flip(6, 3999), "block@5#6", "6 block@5#6-6", "12345 block@5#6"},
+	}.check(t)
 }
