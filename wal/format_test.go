@@ -131,7 +131,10 @@ func TestZeroIsNeverAValidType(t *testing.T) {
 func TestOversizedEntriesAreRefusedBeforeAnythingIsWritten(t *testing.T) {
 	l := mustOpen(t, memfs.New())
 	require.Error(t, l.StoreLog(&raft.Log{Index: 1, Type: 255}))
-	require.ErrorIs(t, l.StoreLog(&raft.Log{Index: 1, Data: make([]byte, MaxEntryBytes+1)}), ErrTooLarge)
+	huge := make([]byte, MaxEntryBytes+1)
+	require.ErrorIs(t, l.StoreLog(&raft.Log{Index: 1, Data: huge}), ErrTooLarge)
+	require.ErrorIs(t, l.StoreLog(&raft.Log{Index: 1, Data: huge[1:], Extensions: huge[:1]}), ErrTooLarge)
+	require.NoError(t, checkEntry(&raft.Log{Data: huge[1:]}))
 	require.NoError(t, l.StoreLog(entry(1, 1, 10)))
 }
 

@@ -276,3 +276,14 @@ func TestADroppedSegmentCountsAsRetainedWhileTheMarkStillNeedsIt(t *testing.T) {
 		require.Zero(t, disk.open.Load())
 	})
 }
+
+func TestAFloorBeyondTheEndLeavesTheNewestSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := small().image().put(t)
+		l := openWith(t, mem, nil)
+		require.NoError(t, errors.Join(l.DeleteRange(1, 4), l.DeleteRange(5, 5)))
+		l.SetFloor(9)
+		fill(t, l, 1)
+		require.Equal(t, []uint64{2}, filesOf(t, mem).segments)
+	})
+}

@@ -72,3 +72,11 @@ func TestAReadFromTheDiskAllocatesNoBufferForItsBlocks(t *testing.T) {
 		require.Less(t, (after.TotalAlloc-before.TotalAlloc)/1000, uint64(blockSize))
 	})
 }
+
+func TestAHeadReadOfASmallEntryIsCompleteAnywhereInAFile(t *testing.T) {
+	want, got := entry(7, 1, 9), newLog()
+	l := mustOpen(t, newDraft(32).write(5, entry(6, 1, headFrom), want).image().put(t))
+	left, err := l.GetHead(7, got)
+	require.NoError(t, err)
+	require.Equal(t, []any{0, want}, []any{left, got})
+}

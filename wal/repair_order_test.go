@@ -296,3 +296,36 @@ func TestAResetSetsNoIntactFileAside(t *testing.T) {
 		require.Len(t, filesOf(t, mem).apart, apart)
 	}
 }
+
+func TestACallThatNeedsANewMarkFailsWithItHoweverLateThatIs(t *testing.T) {
+	rolling := entries(5, 5, 1, 7*blockData)
+	for what, call := range map[string]func(*Log) error{
+		"store":   func(l *Log) error { return l.StoreLogs(rolling) },
+		"append":  func(l *Log) error { return errors.Join(l.AppendLogs(rolling), l.WaitDurable(5, nil)) },
+		"behind":  func(l *Log) error { return errors.Join(l.AppendLogs(rolling), l.DeleteRange(1, 2)) },
+		"give up": (*Log).GiveUp,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			fsys := errfs.Wrap(small().image().put(t), nil)
+			l := openWith(t, fsys, nil)
+			require.NoError(t, l.CutAt(5, 0))
+			fsys.Set(func(op errfs.Op) error {
+				if op.Kind != errfs.Sync || !named(op, markName) {
+					return nil
+				}
+				time.Sleep(time.Second / 2)
+				return errBusy
+			})
+			require.ErrorIs(t, call(l), errBusy, what)
+			require.EqualValues(t, 4, l.Durable(), what)
+		})
+	}
+}
+
+func TestALastEntryWhoseTermIsKnownMayBecomeAHole(t *testing.T) {
+	mem := small().flip(4, 0).image().put(t)
+	l := openDamaged(t, mem)
+	require.NoError(t, errors.Join(l.LeaveHoles(5), l.StoreLog(entry(6, 1, 1)), l.Close()))
+	got, _ := walked(mem)
+	require.Equal(t, "12346 hole@1#5", got)
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
@@ -233,4 +234,27 @@ func TestAnEmptySpareDoesNotStopAStart(t *testing.T) {
 	mem := small().image().plus(spareName(1), nil).put(t)
 	mustOpen(t, mem)
 	require.NotContains(t, filesOf(t, mem).spares, uint64(1))
+}
+
+func TestANewLogWhoseFirstStartFailedIsInNoDoubt(t *testing.T) {
+	mem := memfs.New()
+	_, err := Open(testDir, testConfig(t, errfs.Wrap(mem, errfs.OnNth(errfs.Other, reserveName, 1, errBusy, nil))))
+	require.ErrorIs(t, err, errBusy)
+	require.NoError(t, mustOpen(t, mem).Recovery().MarkBadSlot)
+}
+
+func TestAStartThatMeetsAnIOErrorReturnsNoFailedLog(t *testing.T) {
+	d := small().sealed(5, 6)
+	d.mark = mark{first: 2, newest: 2, gen: 6, end: 1} // the first file is dead
+	for _, img := range []image{{}, d.image()} {
+		failEachOperation(t, img, func(fsys vfs.FS) (string, error) {
+			cfg := testConfig(t, fsys)
+			cfg.Fatal = func(error) {}
+			l, err := Open(testDir, cfg)
+			if err != nil {
+				return "", err
+			}
+			return "", l.shut()
+		})
+	}
 }

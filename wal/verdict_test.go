@@ -291,3 +291,20 @@ func TestAPayloadThatLooksLikeARecordIsNeverTakenForOne(t *testing.T) {
 		"in a bad block":  {log().flip(6, 3999), "block@5#6", "6 block@5#6-6", "12345 block@5#6"},
 	}.check(t)
 }
+
+func TestDamageAtHighIndexesCostsTheSameEntries(t *testing.T) {
+	const base = 1_000_000_000_000
+	d := small()
+	d.hdr.start = base + 1
+	d.hdr.encode(d.raw)
+	d.write(1, entries(base+1, base+2, 1, 100)...).write(2, entries(base+3, base+5, 1, 3000)...).write(5, entry(base+6, 1, 9))
+	d.write(6, entry(base+7, 1, 5000)).flip(2, 0).flip(6, 0)
+	require.Equal(t, "7 block@2#3-4 block@6#7-7", strings.ReplaceAll(findings(d.image().load(true)), fmt.Sprint(base/10), ""))
+}
+
+func TestAnyAmountOfPaddingProvesTheEndOfADamagedBatch(t *testing.T) {
+	for _, padding := range []int{1, recordHeaderSize - 1, recordHeaderSize, blockData - 1} {
+		d := newDraft(7).write(5, entry(6, 1, 2*blockData-recordHeaderSize-padding)).flip(5, 50).flip(6, 0)
+		require.Equal(t, "6 payload@5#6-6", findings(d.image().load(true)), padding)
+	}
+}
