@@ -11,7 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/spec"
 )
 
@@ -53,5 +55,44 @@ func TestTheOwnerTellsWhyItsEmitterIsHeld(t *testing.T) {
 		waiting, err := w.control.Inspect(t.Context(), 2, 0)
 		require.NoError(t, err)
 		require.Equal(t, Waiting{LastFailure: "410 Gone", Held: "the channel has its share"}, waiting)
+	})
+}
+
+func TestFailuresAreLoggedOnceAMinuteAndQuoteOnlyARefusalOfCredentials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		l := failureLog{log: slog.New(slog.NewTextHandler(&log, nil))}
+		fail := func(class delivery.Class, status int) func() {
+			return func() {
+				l.failed(&Result{Class: class, Status: status, Reason: "no", Body: foreign.Stored([]byte("words"))})
+			}
+		}
+		openFor := func(d time.Duration) func() {
+			return func() { l.watch(time.Now(), target.Status{Open: true, OpenSince: time.Now().Add(-d)}) }
+		}
+		for i, step := range []struct {
+			wait time.Duration
+			do   func()
+			want string
+		}{
+			{0, l.succeeded, "^$"},
+			{0, openFor(time.Hour), "^$"},
+			{0, fail(delivery.ClassAuth, 0), "reason=no refusal=words\n$"},
+			{time.Hour, fail(delivery.ClassAuth, 0), "^$"},
+			{0, l.succeeded, "recovered"},
+			{time.Minute - 1, fail(delivery.ClassAuth, 401), "^$"},
+			{1, fail(delivery.ClassAuth, 401), "reason=no\n$"},
+			{0, openFor(downAfter - 1), "^$"},
+			{0, openFor(downAfter), "breaker=open\n$"},
+			{0, openFor(time.Hour), "^$"},
+			{0, l.succeeded, "recovered"},
+			{time.Minute, fail(delivery.ClassTransient, 0), "reason=no\n$"},
+			{0, openFor(downAfter), "breaker=open\n$"},
+		} {
+			log.Reset()
+			time.Sleep(step.wait)
+			step.do()
+			require.Regexp(t, step.want, log.String(), "step %d", i)
+		}
 	})
 }

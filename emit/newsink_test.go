@@ -41,3 +41,49 @@ func TestSec13FileEmittersStayInTheAllowedDirectories(t *testing.T) {
 		require.NoError(t, open(dir))
 	}
 }
+
+func TestFileEmittersStayOutOfADataDirectoryThatIsOnlyACache(t *testing.T) {
+	data, other := t.TempDir(), t.TempDir()
+	t.Chdir(data)
+	for _, dataDir := range []string{data, "."} {
+		deps := SinkDeps{DataDir: dataDir, DataDirIsCache: true}
+		for dir, inside := range map[string]bool{"out": true, data + "/out": true, other: false} {
+			e := fileEmitter(dir)
+			require.Equal(t, []bool{inside, inside}, []bool{deps.InDataDir(e), deps.CheckDirectory(e) != nil}, dir)
+		}
+		require.False(t, deps.InDataDir(spec.Emitter{}))
+		require.NoError(t, deps.CheckDirectory(spec.Emitter{}))
+	}
+}
+
+// labelled is a sink that shows who has made it, and for whom.
+type labelled struct {
+	Sink
+	by     string
+	sender Sender
+}
+
+func (labelled) Open(_ spec.Emitter, s Sender) (Sink, error) { return labelled{nil, "plugin", s}, nil }
+
+func TestASinkIsMadeForItsSenderAndOnlyIfSpecAndNodeHaveItsParts(t *testing.T) {
+	sender := Sender{config().EmitterRef, 7}
+	deps := SinkDeps{
+		Plugins: labelled{}, Stdout: os.Stdout,
+		Queue: func(_ spec.Emitter, s Sender) Sink { return labelled{nil, "queue", s} },
+		Trace: func(inner Sink, s Sender, emitter string) Sink { return labelled{inner, "trace of " + emitter, s} },
+	}.For(sender.EmitterRef, sender.Epoch)
+	plugin, queue := spec.Emitter{Name: "plugin", Kind: spec.KindPlugin, Plugin: new(spec.Plugin)}, spec.Emitter{Name: "queue", Kind: spec.KindQueue}
+	for _, e := range []spec.Emitter{plugin, queue} {
+		s, err := NewSink(e, deps)
+		require.NoError(t, err)
+		require.Equal(t, labelled{labelled{nil, e.Name, sender}, "trace of " + e.Name, sender}, s)
+	}
+	for _, e := range []spec.Emitter{plugin, queue, {Kind: spec.KindStdout}} {
+		_, err := NewSink(e, SinkDeps{})
+		require.ErrorContains(t, err, "not configured", e.Kind)
+	}
+	for _, e := range []spec.Emitter{{Kind: spec.KindPlugin}, {Kind: spec.KindFile}, {Kind: spec.KindWebhook}, {Kind: "other"}} {
+		_, err := NewSink(e, deps)
+		require.ErrorContains(t, err, "not configured", e.Kind)
+	}
+}

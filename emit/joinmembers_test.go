@@ -1,0 +1,90 @@
+package emit
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// joining returns an idle runner with one slot, which has admitted five batches of one key and may join them all.
+func (w *harness) joining(order spec.Order) *runner {
+	cfg := joinConfig(order)
+	cfg.Emitter.Concurrency = 1
+	r := w.idleRunner(cfg)
+	r.deps.Target, r.joinLimit = NewTarget(cfg, joiner{w}, w, nil), 8
+	w.addAlike(5, 1)
+	for _, b := range w.batches {
+		r.admit(b)
+	}
+	return r
+}
+
+func (r *runner) attemptOnce() {
+	r.startAttempts(time.Now())
+	r.onAttempt(<-r.results)
+}
+
+func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
+	drop := func(r *runner) {
+		for _, bs := range r.admitted.all() {
+			r.memory.unload(bs)
+		}
+	}
+	for name, c := range map[string]struct {
+		change             func(*runner)
+		unordered, ordered int
+	}{
+		"no limit":             {func(*runner) {}, 5, 5},
+		"a slow start":         {func(r *runner) { r.joinLimit = 2 }, 2, 2},
+		"events":               {func(r *runner) { r.cfg.Emitter.Batch.Events = 3 }, 3, 3},
+		"dropped events":       {func(r *runner) { drop(r); r.cfg.Emitter.Batch.Events = 3 }, 3, 3},
+		"bytes":                {func(r *runner) { r.cfg.Emitter.Batch.Bytes = 4000 }, 4, 4},
+		"memory":               {func(r *runner) { drop(r); r.memory.limit = 3000 }, 3, 3},
+		"memory for one":       {func(r *runner) { drop(r); r.memory.limit = 1000 }, 1, 1},
+		"a suspect leader":     {func(r *runner) { r.find(1).alone = true }, 1, 1},
+		"a suspect member":     {func(r *runner) { r.find(3).alone = true }, 2, 2},
+		"a member that failed": {func(r *runner) { r.find(3).attempts = 1 }, 5, 2},
+		"retries":              {func(r *runner) { r.sched.again, r.sched.first = r.sched.first, r.sched.again }, 5, 1},
+	} {
+		for order, want := range map[spec.Order]int{spec.OrderNone: c.unordered, spec.OrderKey: c.ordered} {
+			synctest.Test(t, func(t *testing.T) {
+				w := newHarness(t)
+				r := w.joining(order)
+				c.change(r)
+				r.attemptOnce()
+				require.Equal(t, []uint64{1, 2, 3, 4, 5}[:want], w.sentSeqs(), "%s, order %s", name, order)
+				require.Equal(t, []int{want, 0}, []int{r.outbox.uncommitted(), r.memory.reloading}, "%s, order %s", name, order)
+			})
+		}
+	}
+}
+
+func TestAJoinThatFailsWholeCostsNoAttemptAndJoinsStartSmallAgain(t *testing.T) {
+	each := map[uint64]sink.Failure{}
+	for seq := range uint64(5) {
+		each[seq+1] = sink.Failure{Class: delivery.ClassTransient}
+	}
+	for _, answer := range []Result{
+		{Class: delivery.ClassPermanent, Reason: "not\nnow"}, {Failures: each, Reason: "not\nnow"}, {NotMade: true, Reason: "not now"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newHarness(t)
+			r := w.joining(spec.OrderNone)
+			w.deliver = result(answer)
+			r.attemptOnce()
+			require.Zero(t, r.outbox.uncommitted()+r.letters.unwritten()+r.starter.deferred())
+			require.Equal(t, !answer.NotMade, r.inspect(1, 1).LastFailure == "not now")
+			w.deliver = result(Result{OK: true})
+			for i, want := range [][]uint64{{1}, {2, 3}, {4, 5}} {
+				r.attemptOnce()
+				require.Equal(t, want, w.sends[i+1].seqs)
+			}
+		})
+	}
+}

@@ -1,0 +1,123 @@
+package emit
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// refuseMarked refuses the events whose place in the pattern has an x.
+func refuseMarked(pattern string) func(context.Context, *Batch) Result {
+	return func(_ context.Context, b *Batch) Result {
+		return Result{OK: pattern[b.First-1] != 'x', Class: delivery.ClassPermanent}
+	}
+}
+
+func (w *harness) sentSeqs() (seqs []uint64) {
+	w.set(func() {
+		for _, s := range w.sends {
+			seqs = append(seqs, s.seqs...)
+		}
+	})
+	return seqs
+}
+
+func TestAScanVisitsEachLetterOnceAndTellsWhereTheNextResumes(t *testing.T) {
+	for name, c := range map[string]struct {
+		order         spec.Order
+		letters       string
+		after, resume uint64
+		want          []uint64
+	}{
+		"from the start":             {spec.OrderNone, "x.x.", 0, 0, []uint64{1, 2, 3, 4}},
+		"around the end":             {spec.OrderNone, "x.x.", 2, 0, []uint64{3, 4, 1, 2}},
+		"from beyond the end":        {spec.OrderNone, "x.", 9, 0, []uint64{1, 2}},
+		"three failures in a row":    {spec.OrderNone, "xx.xxx.", 0, 6, []uint64{1, 2, 3, 4, 5, 6}},
+		"half of ten fail":           {spec.OrderNone, "x.x.x.x.x..", 0, 0, []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11}},
+		"more than half of ten":      {spec.OrderNone, "xx.xx.xx...", 0, 10, []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}},
+		"one lane":                   {spec.OrderTotal, "..x.", 2, 0, []uint64{1, 2, 3}},
+		"passed letters hold a lane": {spec.OrderKey, "........", 2, 0, []uint64{3, 4, 7, 8, 1, 2}},
+		"a failure holds its lane":   {spec.OrderKey, "x.....", 0, 0, []uint64{1, 2, 3, 4, 6}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newHarness(t)
+			w.deliver = refuseMarked(c.letters)
+			r := replayer(t, w, newGraveyard(len(c.letters)), func(cfg *ReplayConfig) { cfg.Order = c.order })
+			require.Equal(t, c.resume, r.scan(t.Context(), c.after), name)
+			require.Equal(t, c.want, w.sentSeqs(), name)
+		})
+	}
+}
+
+func TestAScanSlowsDownAfterAFailureAndLogsOnlyIfItHasTriedALetter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g, log := newHarness(t), newGraveyard(5), new(strings.Builder)
+		w.deliver, g.maxRetries = refuseMarked("..x.."), 1
+		r := replayer(t, w, g)
+		r.log = slog.New(slog.NewTextHandler(log, nil))
+		r.scan(t.Context(), 0)
+		r.scan(t.Context(), 0)
+		require.Equal(t, inMillis(500, 250, 1000, 500), gaps(w.sendTimes()))
+		require.Regexp(t, `ended" tried=5 delivered=4\n$`, log.String())
+		require.Equal(t, 5, strings.Count(log.String(), "dead letter replayed"))
+	})
+}
+
+func TestAScanTriesABatchOnceAndChargesNoLetterForAnOutage(t *testing.T) {
+	down := sink.Failure{Class: delivery.ClassTransient}
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		w.deliver = result(Result{Class: down.Class, Failures: map[uint64]sink.Failure{1: down, 2: down, 3: down}})
+		r.scan(t.Context(), 0)
+		require.Equal(t, []uint64{1, 2, 3}, w.sentSeqs())
+		require.Empty(t, g.outcomes)
+		require.Zero(t, g.claimed())
+	})
+}
+
+func TestAScanWaitsForTheThrottleOnlyWithinItsIntervalAndNotForABreaker(t *testing.T) {
+	for _, c := range []struct {
+		rate         string
+		open         bool
+		sent, resume int
+	}{{"2/m", false, 3, 0}, {"1/h", false, 1, 1}, {"2/m", true, 0, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			w, g := newHarness(t), newGraveyard(3)
+			r := replayer(t, w, g, func(cfg *ReplayConfig) { cfg.Config = limitedTo(t, c.rate) })
+			for c.open && !r.deps.Target.Status().Open {
+				tell(r.deps.Target, transient())
+			}
+			require.EqualValues(t, c.resume, r.scan(t.Context(), 0), "%+v", c)
+			require.Equal(t, []int{c.sent, c.sent}, []int{len(w.sends), g.claims}, "%+v", c)
+		})
+	}
+}
+
+func TestAScanEndsWithItsLeaseAndKeepsItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		time.AfterFunc(600*time.Millisecond, func() { w.setLease(false) })
+		require.EqualValues(t, 2, replayer(t, w, newGraveyard(5)).scan(t.Context(), 0))
+	})
+}
+
+func TestEachScanReleasesStaleClaimsAndNoneRunsAtTheStartOrWithoutTheLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(1)
+		g.letters[0].holder = [16]byte{9}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		time.AfterFunc(3*time.Minute, func() { w.setLease(false) })
+		replayer(t, w, g).Run(ctx)
+		require.Equal(t, []int{3, 0}, []int{g.stale, g.open()})
+		require.Positive(t, w.sends[0].at, "emitters that start together do not scan together")
+	})
+}

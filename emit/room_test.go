@@ -1,0 +1,85 @@
+package emit
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/spec"
+)
+
+func TestARunGoesBeyondItsLimitOnlyIfHalfOfItsBatchesFailAndNoneIsReady(t *testing.T) {
+	for name, c := range map[string]struct {
+		waiting, later, due, behind, ready int
+		want                               bool
+	}{
+		"below the limit": {11, 0, 0, 0, 1, true},
+		"at the limit":    {12, 0, 0, 0, 0, false},
+		"half fail":       {12, 1, 2, 3, 0, true},
+		"fewer fail":      {13, 1, 2, 3, 0, false},
+		"one is ready":    {12, 1, 2, 3, 1, false},
+	} {
+		r := newHarness(t).idleRunner(config())
+		r.sched = *scheduleOf(c.ready, c.due)
+		r.cfg.MaxWaiting, r.waiting, r.behindStuck, r.sched.waiting = 12, c.waiting, c.behind, make(retryHeap, c.later)
+		require.Equal(t, c.want, r.hasRoom(), name)
+	}
+}
+
+func TestARunBorrowsAsItGrowsAndKeepsOneSpareStepAsItShrinks(t *testing.T) {
+	r := newHarness(t).idleRunner(config())
+	r.deps.Room = NewRoom(16 * roomStep)
+	r.delays.heap = slices.Repeat(append(r.delays.heap, r.delays.oldest), delaysPerBatch) // as large as one batch
+	for _, failing := range []int{0, RoomSize} {
+		for r.behindStuck = failing; r.hasRoom(); r.waiting++ {
+			require.Less(t, r.waiting, RoomSize)
+		}
+		require.Equal(t, ownRoom+r.deps.Room.lent, r.waiting+1)
+		require.Equal(t, failing > 0, r.loan.refused, "only failing events make it report a lack of room")
+	}
+	most := r.loan.size
+	for freed := 0; r.waiting > 0; freed, r.waiting = freed+roomStep/4, r.waiting-roomStep/4 {
+		r.returnRoom()
+		want := max(0, most-max(0, freed/roomStep-1)*roomStep)
+		require.Equal(t, []any{want, want, freed < roomStep/2}, []any{r.loan.size, r.deps.Room.lent, r.loan.refused}, freed)
+	}
+}
+
+func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenRoomIsShort(t *testing.T) {
+	shortRoom := func(r *runner, waiting int) { r.cfg.MaxWaiting, r.waiting, r.deps.Room = RoomSize, waiting, NewRoom(0) }
+	otherKeys := func(r *runner, n uint64) {
+		for key := range n {
+			r.spill.byKey[100+key] = new(fifo[uint64])
+			r.spill.count++
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*runner, *Batch)
+		want   bool
+	}{
+		"half of its limit":       {func(*runner, *Batch) {}, true},
+		"less":                    {func(r *runner, _ *Batch) { r.waiting-- }, false},
+		"less, beside a spill":    {func(r *runner, _ *Batch) { r.waiting--; otherKeys(r, 1) }, false},
+		"a full node":             {func(r *runner, _ *Batch) { shortRoom(r, ownRoom/2) }, true},
+		"small on a full node":    {func(r *runner, _ *Batch) { shortRoom(r, ownRoom/2-1) }, false},
+		"a short lane":            {func(r *runner, _ *Batch) { r.lanes.byKey[7] = r.lanes.byKey[7][:spillLane-1] }, false},
+		"a slow key":              {func(r *runner, _ *Batch) { r.admitted.front().attempts = 0 }, false},
+		"a slow key of a queue":   {func(r *runner, _ *Batch) { r.admitted.front().attempts, r.cfg.Emitter.Queue = 0, new(spec.Queue) }, true},
+		"several events":          {func(_ *runner, b *Batch) { b.Last++ }, false},
+		"too many keys":           {func(r *runner, _ *Batch) { otherKeys(r, spillKeys) }, false},
+		"too many batches":        {func(r *runner, _ *Batch) { r.spill.count = spillBatches }, false},
+		"without order or a hold": {func(r *runner, _ *Batch) { r.cfg.Order = spec.OrderNone }, false},
+	} {
+		w, cfg := newHarness(t), config()
+		cfg.Order, cfg.MaxWaiting = spec.OrderKey, 2*spillLane
+		w.addAlike(spillLane+1, 7)
+		r := w.idleRunner(cfg)
+		for _, b := range w.batches[:spillLane] {
+			r.admit(b)
+		}
+		r.admitted.front().attempts = 1
+		c.change(r, &w.batches[spillLane])
+		require.Equal(t, c.want, r.trySpill(&w.batches[spillLane]), name)
+	}
+}

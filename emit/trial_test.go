@@ -1,0 +1,92 @@
+package emit
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
+	"penstock/internal/vnet"
+)
+
+func TestATestOfAWebhookSendsOneMarkedEventAndTellsTheAnswer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newReceiver(t, func(id string, w http.ResponseWriter, r *http.Request) {
+			assert.Equal(t, TestEventType, r.Header.Get("ce-type"))
+			if status, err := strconv.Atoi(id); err == nil {
+				w.WriteHeader(status)
+			} else {
+				<-r.Context().Done()
+			}
+		})
+		e, deps := quick(g.URL).Emitter, SinkDeps{Network: bubble.Network(t)}
+		for id, reason := range map[string]string{"202": "answered 202", "503": "503", "silent": "no answer in time"} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			res := Try(ctx, e, deps, id)
+			cancel()
+			require.Equal(t, []any{id == "202", 1}, []any{res.OK, g.count(id)}, id)
+			require.Contains(t, res.Reason, reason)
+		}
+	})
+}
+
+// refusingNetwork refuses each connection that the dialer itself allows.
+type refusingNetwork struct{ vnet.Network }
+
+func (refusingNetwork) Dial(_ context.Context, d *net.Dialer, addr string) (net.Conn, error) {
+	if d.Control == nil {
+		return nil, errRefused
+	}
+	return nil, &net.OpError{Op: "dial", Err: cmp.Or(d.Control("tcp4", addr, nil), errRefused)}
+}
+
+func TestAPrivateAddressIsDeniedIfTheNodeOrTheEmitterSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct{ node, emitter bool }{{false, false}, {true, false}, {false, true}} {
+			e := quick("http://10.0.0.1/").Emitter
+			e.Webhook.DenyPrivate = c.emitter
+			res := Try(t.Context(), e, SinkDeps{Network: refusingNetwork{}, DenyPrivate: c.node}, "id")
+			require.Equal(t, c.node || c.emitter, strings.Contains(res.Reason, "private"), res.Reason)
+		}
+	})
+}
+
+func fileEmitter(dir string) spec.Emitter {
+	return spec.Emitter{Kind: spec.KindFile, File: &spec.File{Directory: dir}}
+}
+
+func TestATestOfOtherDestinationsGivesAReasonAndWritesNothing(t *testing.T) {
+	data := t.TempDir()
+	require.NoError(t, os.Mkdir(data+"/out", 0o700))
+	require.NoError(t, os.WriteFile(data+"/file", nil, 0o600))
+	for reason, c := range map[string]struct {
+		emitter spec.Emitter
+		class   delivery.Class
+	}{
+		"out is a directory":      {fileEmitter("out"), delivery.ClassNone},
+		"new does not exist yet":  {fileEmitter("new"), delivery.ClassNone},
+		"file is not a directory": {fileEmitter("file"), delivery.ClassPermanent},
+		"file/below":              {fileEmitter("file/below"), delivery.ClassTransient},
+		"reserved":                {fileEmitter("wal"), delivery.ClassPermanent},
+		"not configured":          {spec.Emitter{Kind: spec.KindWebhook}, delivery.ClassPermanent},
+		"no destination to test":  {spec.Emitter{Kind: spec.KindQueue}, delivery.ClassNone},
+		"standard output":         {spec.Emitter{Kind: spec.KindStdout}, delivery.ClassNone},
+	} {
+		res := Try(t.Context(), c.emitter, SinkDeps{DataDir: data}, "id")
+		require.Equal(t, []any{c.class == delivery.ClassNone, c.class}, []any{res.OK, res.Class}, reason)
+		require.Contains(t, res.Reason, reason)
+	}
+	require.NoDirExists(t, data+"/new")
+}

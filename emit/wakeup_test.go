@@ -1,0 +1,108 @@
+package emit
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/target"
+	"penstock/internal/delivery"
+)
+
+func TestAnEmitterSendsSoonAfterAnObstacleEndsWithoutASignal(t *testing.T) {
+	for name, obstruct := range map[string]func(*harness, *target.Target, *atomic.Bool) (end func()){
+		"no lease": func(w *harness, _ *target.Target, _ *atomic.Bool) func() {
+			w.setLease(false)
+			return func() { w.setLease(true) }
+		},
+		"an epoch that seems over": func(_ *harness, _ *target.Target, moved *atomic.Bool) func() {
+			moved.Store(true)
+			return func() { moved.Store(false) }
+		},
+		"a replay has the slot": func(_ *harness, to *target.Target, _ *atomic.Bool) func() {
+			permit, _ := to.Admit(time.Now(), target.Request{Kind: target.Job})
+			return func() { permit.End(time.Now(), target.Sent{}) }
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg, moved := newHarness(t), config(), new(atomic.Bool)
+			cfg.Emitter.Concurrency, cfg.Moved = 1, moved.Load
+			to := w.target(cfg)
+			time.AfterFunc(1210*time.Millisecond, obstruct(w, to, moved))
+			w.add(1)
+			stop := w.startTo(cfg, to)
+			time.Sleep(3 * time.Second)
+			noError(t, stop)
+			require.Equal(t, inMillis(1250), w.sendTimes(), name)
+			require.Equal(t, []string{"send c1", "delivered 1-1"}, w.events(), name)
+		})
+	}
+}
+
+func TestAnEmitterNoticesEveryLossOfItsLeaseAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.control = NewControl()
+		defer noError(t, w.start(config()))
+		synctest.Wait()
+		w.set(func() { close(w.lost); w.lost = make(chan struct{}) }) // it is back before the emitter looks
+		for range 3 {
+			time.Sleep(110 * time.Millisecond)
+			w.setLease(false)
+			require.NotEmpty(t, w.statusAt(0).Held)
+			w.setLease(true)
+		}
+	})
+}
+
+// lingering stands in for each dependency of a Run. Its calls end some time after their contexts.
+type lingering struct {
+	*harness
+	slow    string
+	running atomic.Int32
+}
+
+func (l *lingering) linger(ctx context.Context, call string) error {
+	if call == l.slow {
+		defer l.running.Add(-1)
+		l.running.Add(1)
+		<-ctx.Done()
+		time.Sleep(time.Second)
+	}
+	return ctx.Err()
+}
+
+func (l *lingering) Write(ctx context.Context, _ []DeadLetter) error { return l.linger(ctx, "write") }
+
+func (l *lingering) Propose(ctx context.Context, _ []Outcome) error {
+	if err := l.linger(ctx, "propose"); err != nil {
+		return err
+	}
+	return ErrStaleEpoch
+}
+
+func (l *lingering) Deliver(ctx context.Context, b *Batch) Result {
+	if b.First == 2 {
+		_ = l.linger(ctx, "send")
+	}
+	return Result{OK: b.First == 1, Class: delivery.ClassPermanent}
+}
+
+func TestARunCancelsItsCallsAndReturnsAsSoonAsTheyHaveEnded(t *testing.T) {
+	for slow, took := range map[string]time.Duration{"send": 1050, "write": 1050, "propose": 10_500} {
+		synctest.Test(t, func(t *testing.T) {
+			l := &lingering{harness: newHarness(t), slow: slow}
+			l.add(1)
+			l.add(1)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
+			defer cancel()
+			require.Error(t, Run(ctx, config(), Deps{Source: l, Proposer: l, DeadLetters: l, Lease: l, Target: NewTarget(config(), l, l, nil)}))
+			require.Zero(t, l.running.Load(), slow)
+			require.Equal(t, took*time.Millisecond, time.Since(l.began), slow)
+		})
+	}
+}
