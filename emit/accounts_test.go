@@ -207,3 +207,18 @@ func TestARoomLendsItsSecondHalfOnlyToGetPastFailures(t *testing.T) {
 	require.False(t, m.short())
 	require.Len(t, m.to, 7)
 }
+
+func TestHistoriesCountTheirBytesWhileAttemptsComeAndGo(t *testing.T) {
+	m, bs := memory{limit: 1 << 20}, new(batchState)
+	check := func(want int) {
+		require.Equal(t, []int{want, want * attemptBytes(delivery.Attempt{})}, []int{len(bs.history), m.remembered})
+	}
+	for n := range historyKept + 2 {
+		m.remember(bs, Outcome{}, foreign.Text{})
+		check(min(n+1, historyKept))
+	}
+	for n := range historyKept + 2 {
+		m.forgetLatest(bs)
+		check(max(0, historyKept-n-1))
+	}
+}

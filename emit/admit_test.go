@@ -91,9 +91,10 @@ func TestAnEventForAnotherEmitterIsClosedWithoutAnAttemptOrADeadLetter(t *testin
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.add(3)
-		w.batches[0].Deliveries[1].Foreign = true
+		w.batches[0].Deliveries[1].Foreign, w.control = true, NewControl()
 		stop := w.start(config())
 		time.Sleep(time.Second)
+		w.look(func(r *runner) { assert.Zero(t, r.counts()) })
 		noError(t, stop)
 		require.ElementsMatch(t, []string{"send c1", "delivered 1-1", "filtered 2-2", "delivered 3-3"}, w.events())
 		require.Equal(t, []uint64{1, 3}, w.sentSeqs())
@@ -146,4 +147,18 @@ func TestAnOperatorCanRetryTheRestOfABatchWhosePoisonIsNotCommitted(t *testing.T
 		require.Equal(t, "busy", w.control.Retry(t.Context(), 1).Detail)
 		require.ErrorContains(t, stop(), ": 3 left")
 	})
+}
+
+func TestThePartsOfASplitBatchShareNoBytesWithIt(t *testing.T) {
+	w := newHarness(t)
+	w.add(3)
+	all := w.batches[0].Deliveries
+	all[0].Poison, all[2].Poison = true, true
+	good, bad := split(all)
+	rest := detach(all[1:])
+	for _, d := range all {
+		clear(d.Event.Data)
+	}
+	require.Equal(t, []string{"2", "1", "3"}, []string{string(good[0].Event.Data), string(bad[0].Event.Data), string(rest[1].Event.Data)})
+	require.Equal(t, [][]Delivery{bad}, byReason(bad), "poison of one reason stays together")
 }

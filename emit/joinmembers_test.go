@@ -88,3 +88,21 @@ func TestAJoinThatFailsWholeCostsNoAttemptAndJoinsStartSmallAgain(t *testing.T) 
 		})
 	}
 }
+
+func TestAJoinHasItsEventsInLogOrderAndReadsNoneAgainThatAreInMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		r := w.joining(spec.OrderNone)
+		r.sched.first.push(r.sched.first.pop())
+		w.source = func() error { return errRefused }
+		w.deliver = result(Result{Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}, 4: {Class: delivery.ClassTransient}}})
+		r.attemptOnce()
+		require.Equal(t, []uint64{1, 2, 3, 4, 5}, w.sentSeqs())
+		require.Equal(t, 16, r.joinLimit, "an answer for each event lets joins grow")
+		require.Equal(t, 2000, r.memory.loaded, "delivered events free their memory before the commit")
+		time.Sleep(time.Second)
+		r.sched.promoteDue(time.Now())
+		r.attemptOnce()
+		require.Equal(t, []uint64{2, 4}, w.sends[1].seqs, "the retries join too")
+	})
+}

@@ -178,7 +178,7 @@ func TestALetterInAnotherReplayHoldsUpOnlyTheLaterOnesThatAChainOfKeysTiesToIt(t
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderKey })
 		require.Equal(t, []ReplayState{ReplayNotDelivered, ReplayNotDelivered, ReplayInProgress, ReplayDelivered, ReplayDelivered, ReplayDelivered},
 			states(replayOf(t, r, "id14", "id9", "id5", "id1", "id6", "id11")))
-		require.Len(t, w.sends, 3)
+		require.Equal(t, []int{3, 3}, []int{len(w.sends), g.claims})
 	})
 }
 
@@ -188,5 +188,38 @@ func TestAReplayCommitsItsResultOnlyOnceTheLeaseIsBack(t *testing.T) {
 		time.AfterFunc(time.Minute, func() { w.setLease(true) })
 		require.Equal(t, ReplayDelivered, replayOf(t, r, "id1")[0].State)
 		require.InDelta(t, 61, time.Since(w.began).Seconds(), 1)
+	})
+}
+
+func TestPoisonIsReplayedOnlyWithForceAndThenWithItsWholeEvent(t *testing.T) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		g.change(func(l *grave) { l.Poison = true }, 1, 2, 3)
+		w.deliver = func(_ context.Context, b *Batch) Result { return Result{OK: b.Deliveries[2].Event.ID == "eid3"} }
+		require.Contains(t, replayOf(t, r, "id1")[0].Detail, "only with force")
+		require.Equal(t, ReplayDelivered, replayAll(t, r, Claim{ID: operator.ID, Force: true}, false)[0])
+	})
+}
+
+// overtaken is a graveyard whose letters are resolved just after they were found.
+type overtaken struct{ *graveyard }
+
+func (g overtaken) Siblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
+	g.change(func(l *grave) { l.state = delivery.LetterResolved }, int(l.Seq))
+	return g.graveyard.Siblings(ctx, l)
+}
+
+func TestALetterThatIsResolvedDuringItsLookupDoesNotSendItsBatch(t *testing.T) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		r.deps.Letters = overtaken{g.graveyard}
+		require.Equal(t, ReplayResolved, replayOf(t, r, "id1")[0].State)
+		require.Empty(t, w.sends)
+	})
+}
+
+func TestAFilteredLetterWhoseClaimFailsOnceIsNeitherClosedNorSent(t *testing.T) {
+	withBatchOfLetters(t, choices(slices.Repeat([]Choice{{Filtered: true}}, 3)...), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		g.fails["Claim"] = 1
+		require.Equal(t, ReplayNotDelivered, replayOf(t, r, "id1")[0].State)
+		require.Equal(t, []int{0, 0, 0}, []int{len(w.sends), len(g.outcomes), g.claimed()})
 	})
 }

@@ -146,7 +146,7 @@ func TestAJobKeepsItsOwnRateAndUsesAllOfTheEmitters(t *testing.T) {
 			w.add(events)
 		}
 		p := w.job(cfg)
-		p.rate = rate.NewLimiter(1, 2)
+		p = NewJobReplay(t.Context(), p.cfg, p.deps, rate.NewLimiter(1, 2))
 		require.Equal(t, inMillis(0, 1000, 6000, 10_000), w.replayBatches(p))
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
@@ -252,4 +252,23 @@ func TestAJobLearnsOfEachBlockedLaneOnceAndNamesTheFirstCause(t *testing.T) {
 
 	p.cfg.Order = spec.OrderTotal
 	require.Empty(t, p.Queue(new(Batch)).End("empty"), "a batch without events is in no lane")
+}
+
+func TestAJobThatHasStoppedReportsNoWaitingBatchAsDone(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, newHarness(t).job(config()).Queue(new(Batch)).Send(ctx, new(supply)), errStopping)
+}
+
+func TestWithoutOtherTrafficAJobsFailuresAreFreeForAnHourButA500OnlyForFiveMinutes(t *testing.T) {
+	for status, want := range map[int]time.Duration{500: 5 * time.Minute, 503: time.Hour, 429: time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg := newHarness(t), config()
+			cfg.Emitter.Retry.Backoff.Min, cfg.Emitter.Retry.MaxAttempts = cfg.Emitter.Retry.Backoff.Max, 1
+			w.add(1)
+			w.deliver = result(Result{Status: status})
+			w.replayBatches(w.job(cfg))
+			require.Equal(t, want, time.Since(w.began), status)
+		})
+	}
 }

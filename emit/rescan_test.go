@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit/sink"
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -119,5 +120,34 @@ func TestEachScanReleasesStaleClaimsAndNoneRunsAtTheStartOrWithoutTheLease(t *te
 		replayer(t, w, g).Run(ctx)
 		require.Equal(t, []int{3, 0}, []int{g.stale, g.open()})
 		require.Positive(t, w.sends[0].at, "emitters that start together do not scan together")
+	})
+}
+
+func TestAScanGoesOnAtAnUnhealthyDestinationUntilItsFirstFailure(t *testing.T) {
+	for failing, want := range map[uint64][]uint64{1: {1}, 2: {1, 2}, 9: {1, 2, 3}} {
+		synctest.Test(t, func(t *testing.T) {
+			w, g := newHarness(t), newGraveyard(3)
+			w.deliver = func(_ context.Context, b *Batch) Result { return Result{OK: b.First != failing} }
+			r := replayer(t, w, g)
+			for !r.deps.Target.Status().Open {
+				permit, _ := r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Only})
+				permit.End(time.Now(), target.Sent{Result: transient(), Fate: target.Answered})
+			}
+			time.Sleep(time.Minute)
+			g.letters[0].Stamp = g.Stamp() // its death is the last entry of the log
+			r.scan(t.Context(), 0)
+			require.Equal(t, want, w.sentSeqs())
+		})
+	}
+}
+
+func TestAScanThatHasPassedAHeldLetterSendsNoLaterOneOfItsKeyWhenTheHoldEnds(t *testing.T) {
+	withStuckKey(t, func(t *testing.T, emitter *harness, stop func() error) {
+		w := newHarness(t)
+		w.control, w.deliver = emitter.control, acceptAfter(12*time.Second)
+		emitter.answerWith(result(Result{OK: true}))
+		replayer(t, w, newGraveyard(9), func(c *ReplayConfig) { c.Order = spec.OrderKey }).scan(t.Context(), 0)
+		require.Equal(t, []uint64{1, 2, 3, 5, 6, 7, 9}, w.sentSeqs())
+		noError(t, stop)
 	})
 }

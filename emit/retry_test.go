@@ -39,3 +39,11 @@ func TestNextAttemptIsAPureFunctionOfTheRetryState(t *testing.T) {
 		require.Equal(t, c.want, Next(retry, 1, c.tried, c.parks, c.asked), name)
 	}
 }
+
+func TestEachChannelEmitterAndBatchHasItsOwnJitter(t *testing.T) {
+	seeds := map[uint64]bool{}
+	for i := range uint64(8) {
+		seeds[Seed(delivery.EmitterRef{ChannelIndex: i & 1, EmitterIndex: i >> 1 & 1}, i>>2)] = true
+	}
+	require.Len(t, seeds, 8)
+}

@@ -3,6 +3,8 @@ package emit
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -82,4 +84,52 @@ func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenRoomIsShort(t *test
 		c.change(r, &w.batches[spillLane])
 		require.Equal(t, c.want, r.trySpill(&w.batches[spillLane]), name)
 	}
+}
+
+func TestABatchThatCanNeitherJoinNorPassTheSpillIsReadOnlyOnceASecond(t *testing.T) {
+	for _, c := range []struct {
+		order   spec.Order
+		spilled int
+		keys    []uint64
+		waits   bool
+	}{{spec.OrderKey, 1, []uint64{7, 8}, true}, {spec.OrderKey, spillBatches, []uint64{7}, true}, {spec.OrderNone, 1, []uint64{7, 8}, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg := newHarness(t), config()
+			cfg.Order = c.order
+			w.add(1, 7)
+			w.add(2, c.keys...)
+			r := w.idleRunner(cfg)
+			r.spill.count, r.spill.byKey[7], r.reader.next.c = c.spilled, &fifo[uint64]{items: []uint64{1}}, w.batches[1]
+			r.onRead()
+			require.Equal(t, []bool{c.waits, c.waits}, []bool{r.waiting == 0, !r.reader.ready(time.Now().Add(time.Second - 1))}, "%+v", c)
+		})
+	}
+}
+
+func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		r := w.idleRunner(config())
+		w.source = func() error { return errRefused }
+		r.spill.count, r.spill.byKey = 3, map[uint64]*fifo[uint64]{7: {items: []uint64{1, 3}}, 8: {items: []uint64{2}}}
+		r.refill(time.Now())
+		synctest.Wait()
+		require.Len(t, r.reader.done, 1)
+		r.cfg.Resolved = func(_, _ uint64) bool { return true }
+		r.onRefill(<-r.reader.done)
+		r.refill(time.Now())
+		require.Equal(t, spill{byKey: map[uint64]*fifo[uint64]{}}, r.spill)
+	})
+}
+
+func TestARunningEmitterReturnsRoomThatItNoLongerNeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.control, w.room = NewControl(), NewRoom(RoomSize)
+		defer noError(t, w.start(config()))
+		require.True(t, w.room.lend("ch", false))
+		w.look(func(r *runner) { r.loan.size = roomStep })
+		w.statusAt(time.Second)
+		require.Zero(t, w.room.lent)
+	})
 }

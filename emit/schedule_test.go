@@ -110,3 +110,37 @@ func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
 	require.Equal(t, []uint64{1, 2, 4, 5, 7, 8, 10, 11, 13, 14, 16, 17, 19, 20, 22, 23}, got)
 	require.Equal(t, len(got), s.inFlight)
 }
+
+func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {
+	for removed := range uint64(20) {
+		s, now := &schedule{slots: 2}, time.Now()
+		s.add(&batchState{attempts: 1}, now)
+		for _, i := range rand.New(rand.NewPCG(removed, 2)).Perm(19) {
+			s.add(&batchState{first: uint64(i + 1), attempts: 1, due: now.Add(time.Duration(i + 1))}, now)
+		}
+		require.Len(t, s.remove(func(bs *batchState) bool { return bs.first == removed }), 1)
+		s.promoteDue(now.Add(time.Second))
+		rest := s.attempts(19, func(uint64) bool { return false })
+		require.IsIncreasing(t, rest)
+		require.NotContains(t, rest, removed)
+		require.False(t, s.ready())
+	}
+}
+
+func TestAfterAFailedRetryTheNewestEventGoesNextWhereverItWaits(t *testing.T) {
+	s := &schedule{slots: 2}
+	for _, first := range []uint64{1, 2, 9, 3} {
+		s.add(&batchState{first: first, attempts: 1}, time.Time{})
+	}
+	require.Equal(t, []uint64{1, 9, 2, 3}, s.attempts(4, func(first uint64) bool { return first == 1 }))
+}
+
+func TestASearchFindsSeveralRunsOfGoodEventsAndLeavesRetriesTheirTurns(t *testing.T) {
+	fails := func(first uint64) bool { return (first <= 200 || first > 300) && first <= 900 }
+	s := scheduleOf(950, 50)
+	require.Len(t, slices.DeleteFunc(s.attempts(320, fails), fails), 200)
+	require.Equal(t, 50-320/16, s.again.len())
+
+	_, from := (&search{found: 1, down: true}).next(s.first.all())
+	require.Equal(t, sample, from, "nothing is left below the last find")
+}
