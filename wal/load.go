@@ -156,7 +156,7 @@ func (ld *loaded) scan(k link, tolerate bool) (r scanned) {
 	if ld.m.newest == k.hdr.number && k.hdr.kind != kindRepair {
 		sc.markEnd, sc.closed = ld.m.end, ld.closedAt(k.hdr)
 	}
-	out, err := sc.scan(k.liveEnd, nil)
+	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
 	if tolerate && errors.As(err, &damage) {
 		out, err = sc.salvage(k.liveEnd, damage)
@@ -214,7 +214,7 @@ func (s *segment) adopt(out *found, rebuilt, cause *DamageError) {
 	if rebuilt != nil {
 		s.damage = append(s.damage, damageOf(rebuilt))
 	}
-	if cause != nil && len(out.damage) == 0 && !out.open {
+	if cause != nil && cause != rebuilt && len(out.damage) == 0 && !out.open {
 		s.damage = append(s.damage, damageOf(cause))
 	}
 	s.damage = append(s.damage, out.damage...)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -225,7 +224,7 @@ func TestAScrubFindsWhatHasHappenedToAFileSinceTheStart(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, found, l.Damage())
 			var got string
-			for _, d := range slices.Compact(found) {
+			for _, d := range found {
 				got += fmt.Sprintf("%s %d ", d.Kind, d.First)
 			}
 			require.Equal(t, want, got)

@@ -302,8 +302,8 @@ type found struct {
 var errStop = errors.New("stop")
 
 // scan verifies the segment up to its end and collects the entries below
-// liveEnd (0: all). visit may be nil.
-func (s *scanner) scan(liveEnd uint64, visit func(b *batch, h *recordHeader, pos int) error) (found, error) {
+// liveEnd (0: all).
+func (s *scanner) scan(liveEnd uint64) (found, error) {
 	out := found{lastTerm: s.hdr.prevTerm}
 	if err := s.checkSize(); err != nil {
 		return out, err
@@ -329,7 +329,7 @@ func (s *scanner) scan(liveEnd uint64, visit func(b *batch, h *recordHeader, pos
 			out.torn, err = s.judgeEnd(p, index)
 			return out, err
 		}
-		if err := s.collect(&out, &b, index, liveEnd, visit); err != nil {
+		if err := s.collect(&out, &b, index, liveEnd); err != nil {
 			return out, err
 		}
 		index, p = s.hdr.start+uint64(out.n), p+b.blocks
@@ -337,7 +337,7 @@ func (s *scanner) scan(liveEnd uint64, visit func(b *batch, h *recordHeader, pos
 }
 
 // collect takes over the live records of one batch.
-func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64, visit func(*batch, *recordHeader, int) error) error {
+func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 	if b.firstIndex != index {
 		return s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex)
 	}
@@ -346,7 +346,6 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64, visit fun
 	}
 	at := int(b.start) * blockData
 	end := at + b.bytes
-	var visitErr error
 	err := b.records(func(h *recordHeader, pos int) error {
 		if liveEnd > 0 && h.index >= liveEnd {
 			end = at + pos
@@ -357,15 +356,10 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64, visit fun
 		}
 		out.offsets = append(out.offsets, uint32(at+pos))
 		out.n, out.lastTerm = out.n+1, h.term
-		if visit != nil {
-			visitErr = visit(b, h, pos)
-		}
-		return visitErr
+		return nil
 	})
 	out.offsets = append(out.offsets, uint32(end))
 	switch {
-	case visitErr != nil:
-		return visitErr
 	case err == nil || errors.Is(err, errStop):
 		return nil
 	case errors.Is(err, ErrTooNew):

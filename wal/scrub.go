@@ -119,7 +119,7 @@ func (l *Log) scrubSegment(ctx context.Context, limit *rate.Limiter, seg, next *
 		return nil, err // of memory: cannot be
 	}
 	sc.sealedAt = k.sealedAt
-	out, err := sc.scan(k.liveEnd, nil)
+	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
 	if errors.As(err, &damage) {
 		if out, err = sc.salvage(k.liveEnd, damage); cause == nil {

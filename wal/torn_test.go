@@ -153,7 +153,7 @@ func (r *rawSegment) scan(t testing.TB) (found, error) {
 	t.Helper()
 	s, err := newScanner(r.f, "seg", r.hdr)
 	require.NoError(t, err)
-	return s.scan(0, nil)
+	return s.scan(0)
 }
 
 // TestRecoverDropsTornTail tears the last batch at every byte. A sector is judged by its tag. A cut inside the eight

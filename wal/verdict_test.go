@@ -308,3 +308,9 @@ func TestAnyAmountOfPaddingProvesTheEndOfADamagedBatch(t *testing.T) {
 		require.Equal(t, "6 payload@5#6-6", findings(d.image().load(true)), padding)
 	}
 }
+
+func TestAWalkReportsAGapBetweenIntactBatches(t *testing.T) {
+	img := small().write(5, entry(8, 1, 9)).image()
+	_, err := walked(flatFS{files: img})
+	require.ErrorContains(t, err, "batch starts at index 8")
+}

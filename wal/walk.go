@@ -136,14 +136,18 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 	if err := s.checkSize(); err != nil {
 		w.damaged(err)
 	}
-	index, p := k.hdr.start, uint32(1)
+	index, p, earlier := k.hdr.start, uint32(1), len(w.damages)
 	for p < s.limit() && (k.liveEnd == 0 || index < k.liveEnd) {
 		b, ok, err := s.batchAt(p)
 		if err != nil {
 			return err
 		}
 		if ok {
-			if index, err = w.batch(s, &b, index, k.liveEnd); err != nil {
+			// Only damage in this segment explains a gap.
+			if b.firstIndex < index || b.firstIndex > index && len(w.damages) == earlier {
+				w.damaged(s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex))
+			}
+			if index, err = w.batch(s, &b, k.liveEnd); err != nil {
 				return err
 			}
 			p += b.blocks
@@ -213,11 +217,8 @@ func (s *scanner) resync(p uint32) (uint32, bool) {
 
 // batch hands out the live records of one batch and returns the index behind
 // them.
-func (w *walker) batch(s *scanner, b *batch, index, liveEnd uint64) (next uint64, err error) {
+func (w *walker) batch(s *scanner, b *batch, liveEnd uint64) (next uint64, err error) {
 	next = b.firstIndex
-	if next < index {
-		w.damaged(s.damage(b.start, index, DamageRecord, "batch starts at index %d", next))
-	}
 	var fnErr error
 	err = b.records(func(h *recordHeader, pos int) error {
 		if liveEnd > 0 && h.index >= liveEnd {
