@@ -29,7 +29,6 @@ type outbox struct {
 	since     time.Time // when the oldest of them began to wait
 	awaited   int       // queued reports that the emitter is waiting for
 	proposing []report
-	lastErr   error // of a proposal that was cancelled
 
 	committed int // reports so far
 	waiters   fifo[commitWaiter]
@@ -172,9 +171,8 @@ func (o *outbox) nextSize() (n int) {
 const proposeTimeout = 10 * time.Second
 
 // propose retries until the outcomes are committed, and pauses while the lease is lost. It returns nil,
-// ErrStaleEpoch, or the last error once ctx is cancelled.
+// ErrStaleEpoch, or the error of ctx.
 func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
-	var last error
 	for failures := 0; ctx.Err() == nil; {
 		if !o.lease.Valid() {
 			loop.Sleep(ctx, leasePoll)
@@ -195,13 +193,12 @@ func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
 			return err
 		}
 		o.meter.proposed("failed")
-		last = err
 		if failures++; failures == 1 {
 			o.log.Warn("cannot commit outcomes; retrying", "error", err)
 		}
 		loop.Sleep(ctx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
-	return errors.Join(ctx.Err(), last)
+	return ctx.Err()
 }
 
 // take ends the proposal that sent err to done, and returns the committed reports. After an error it queues
@@ -213,7 +210,6 @@ func (o *outbox) take(err error) (committed []report) {
 		o.committed += len(reports)
 		return reports
 	}
-	o.lastErr = err
 	o.queued = append(reports, o.queued...)
 	for i := range reports {
 		if reports[i].awaited() {

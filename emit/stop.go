@@ -76,7 +76,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 	}
 	r.stopWrites()
 	left := r.letters.unwritten() + r.outbox.uncommitted()
-	return true, errors.Join(fmt.Errorf("%w: %d left", ErrNotDrained, left), r.outbox.lastErr)
+	return true, fmt.Errorf("%w: %d left", ErrNotDrained, left)
 }
 
 // reportUnwritten reports dead letters that could not be written as ordinary failed attempts. The deliveries
