@@ -96,6 +96,7 @@ type Expect struct {
 	TTLNanos     int64    `json:"retry_ttl"`     // of that channel
 	BackoffNanos int64    `json:"retry_backoff"` // of that channel, always the same
 	Trimmed      bool     `json:"trimmed"`       // resolved events may be deleted, so earlier reads count too
+	Expired      int64    `json:"expired"`       // events first sent before this Op.T may have outlived retention.keep
 	Quiet        bool     `json:"deliveries_in"` // all deliveries were resolved at the end
 	// Swarm means that the run has a random subset of features and faults, so a check may have nothing to compare.
 	Swarm bool `json:"swarm,omitempty"`
@@ -181,7 +182,7 @@ func Judge(in Input) Verdict {
 	known := gather(in.Ops)
 	known.tries = triesOf(in)
 	known.holes = len(in.Holes) > 0
-	known.horizon = horizonOf(in)
+	known.horizon = max(horizonOf(in), known.indexAfter(in.Expect.Expired))
 	known.trimmed = known.horizon > 0
 	fencing := checkFencing
 	if in.Expect.Bucket {

@@ -175,6 +175,17 @@ func (f *facts) shown(channel string) map[string]history.Seen {
 	return byPosition
 }
 
+// indexAfter returns the log index after the acknowledged events that were first sent before t, or 0 if there are none.
+func (f *facts) indexAfter(t int64) (next uint64) {
+	for _, e := range f.fates {
+		if e.ok > 0 && e.sentAt < t {
+			index, _ := splitPosition(e.position)
+			next = max(next, index+1)
+		}
+	}
+	return next
+}
+
 // mayBeGone reports whether retention may have deleted an event: it is below the horizon, or its position is
 // unknown.
 func (f *facts) mayBeGone(k key) bool {

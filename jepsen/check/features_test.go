@@ -130,3 +130,12 @@ func TestDeliveredEventsMayEndWithTheLastOfTheFirstDisks(t *testing.T) {
 	}
 	require.Equal(t, in.Logs["n1"].Entries[0].Index, horizonOf(in))
 }
+
+func TestOnlyAnEventThatHasExpiredMayBeGone(t *testing.T) {
+	for gone, want := range map[int]Status{2: Pass, 3: Fail} {
+		in := good()
+		in.Expect.Expired = in.Ops[4].T // when the third event was sent
+		in.final("n2", "orders", func(s []history.Seen) []history.Seen { return s[gone:] })
+		require.Equal(t, want, checkSetOf(in).Status, "without the first %d events", gone)
+	}
+}

@@ -176,10 +176,10 @@ func (r *run) expect() check.Expect {
 	r.events.Lock()
 	defer r.events.Unlock()
 	installed := r.events.reached[loggedStates[installLine]] // a snapshot brings no delivered events
-	expired := time.Since(r.began) > p.keep()
 	e := check.Expect{
-		Swarm: true, Channels: p.judged(), MinFinalRead: p.Nodes, Bucket: p.Bucket, Trimmed: expired || p.Tight || installed || r.restored.Load(),
-		Quiet: slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
+		Swarm: true, Channels: p.judged(), MinFinalRead: p.Nodes, Bucket: p.Bucket, Trimmed: !p.Keep || p.Tight || installed || r.restored.Load(),
+		Expired: int64(time.Since(r.began) - p.keep()),
+		Quiet:   slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
 	}
 	if p.Bucket {
 		e.MinFinalRead = 1

@@ -125,7 +125,7 @@ func TestAnEventThatExpiresInALongRunIsNotLost(t *testing.T) {
 	systems.Only(t)
 	p := small()
 	p.Nodes, p.Time, p.Channels[0].Rate = 1, 2*p.keep(), 0.2
-	require.Subset(t, passes(t, p).Passed, map[string]int{"deliveries": 1, "ledger": 1})
+	require.Subset(t, passes(t, p).Passed, map[string]int{"set": 1, "deliveries": 1, "ledger": 1})
 }
 
 // The emitter has the default retry settings. It may not give up an event, so the checkers demand each at the destination.
