@@ -22,6 +22,7 @@ for dir in $directories; do
 	(cd "$dir" && PENSTOCK_SYSTEMS=1 $REPORT "${run[@]}" -json -vet=off -count=1 -timeout 40m -run "^($names)\$" "$@") || status=1
 done
 test/connect.sh "$@" || status=1
-# This tries every damaged bit of a log. Under the race detector, the same tests take only a sample.
-$REPORT "${GO:-go}" test -json -vet=off -timeout 30m -run 'TestEach.*OfALogIsClassified' "$@" ./wal || status=1
+# This tries every damaged bit of a log. Under the race detector, the same tests take only a sample, and those
+# of allocations do not run.
+$REPORT "${GO:-go}" test -json -vet=off -timeout 30m -run 'TestEach.*OfALogIsClassified|Allocates' "$@" ./wal || status=1
 exit $status
