@@ -1,4 +1,4 @@
-// Package boltcheck verifies that bbolt can read a file without panicking. bbolt panics on most damage,
+// Package boltcheck verifies that bbolt can use a file without panicking. bbolt panics on most damage,
 // sometimes in its own goroutines, where the caller cannot recover.
 //
 // The check validates every number before using it and visits each page once, so it always terminates. Each
@@ -168,6 +168,9 @@ func (c *checker) reach(id uint64) error {
 func (c *checker) reached(id uint64) bool { return c.seen[id/64]&(1<<(id%64)) != 0 }
 
 // tree checks the pages below id, whose keys must be in [low, high); nil means no bound.
+//
+// The first key must equal low, because bbolt finds a page in its parent by that key. If they differ, a commit leaves
+// the freed page in the tree, and a later one panics.
 func (c *checker) tree(id uint64, low, high []byte) error {
 	p, err := c.read(id, c.leaf)
 	if err != nil {
@@ -235,9 +238,9 @@ func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if i > 0 && bytes.Compare(last, key) >= 0 || low != nil && bytes.Compare(key, low) < 0 ||
+		if i > 0 && bytes.Compare(last, key) >= 0 || i == 0 && low != nil && !bytes.Equal(key, low) ||
 			high != nil && bytes.Compare(key, high) >= 0 {
-			return nil, damage("page %d: key %d is out of order", p.id, i)
+			return nil, damage("page %d: key %d is out of order or differs from its parent's", p.id, i)
 		}
 		last = key
 		switch {
@@ -282,9 +285,9 @@ func (p page) content(at int, pos, ksize, vsize uint32) (key, value []byte, err 
 
 func ordered(id uint64, keys [][]byte, low, high []byte) error {
 	for i, key := range keys {
-		if i > 0 && bytes.Compare(keys[i-1], key) >= 0 || i == 0 && low != nil && bytes.Compare(key, low) < 0 ||
+		if i > 0 && bytes.Compare(keys[i-1], key) >= 0 || i == 0 && low != nil && !bytes.Equal(key, low) ||
 			high != nil && bytes.Compare(key, high) >= 0 {
-			return damage("page %d: key %d is out of order", id, i)
+			return damage("page %d: key %d is out of order or differs from its parent's", id, i)
 		}
 	}
 	return nil
