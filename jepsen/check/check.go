@@ -8,7 +8,6 @@ package check
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 
 	"penstock/jepsen/client"
@@ -182,8 +181,7 @@ func Judge(in Input) Verdict {
 	known := gather(in.Ops)
 	known.tries = triesOf(in)
 	known.holes = len(in.Holes) > 0
-	known.horizon = max(horizonOf(in), known.indexAfter(in.Expect.Expired))
-	known.trimmed = known.horizon > 0
+	known.setHorizon(max(horizonOf(in), known.firstIndexSince(in.Expect.Expired)))
 	fencing := checkFencing
 	if in.Expect.Bucket {
 		fencing = checkOneHolder
@@ -214,26 +212,6 @@ func Judge(in Input) Verdict {
 		v.Verdict = worse(v.Verdict, r)
 	}
 	return v
-}
-
-// horizonOf returns the log index below which resolved events may be gone.
-func horizonOf(in Input) uint64 {
-	if in.Expect.Trimmed {
-		return math.MaxUint64 // it moves with the log
-	}
-	horizon := oracle.Horizon(in.Logs, committedIndex(in.Observations))
-	// A new node that begins from a snapshot gets no delivered events. So they end with the last of the first disks.
-	lost, oldest := disksLost(in), uint64(math.MaxUint64)
-	for node, log := range in.Logs {
-		if !lost[node] || len(log.Entries) == 0 {
-			return horizon
-		}
-		oldest = min(oldest, log.Entries[0].Index)
-	}
-	if len(in.Logs) == 0 || oldest <= 2 {
-		return horizon
-	}
-	return max(horizon, oldest)
 }
 
 // checkEvidence verifies that the records are complete. An incomplete history can fail but cannot pass.

@@ -37,6 +37,8 @@ type facts struct {
 	// trimmed is set if resolved events below the horizon may be deleted.
 	trimmed bool
 	horizon uint64
+	// horizonAt is an Op.T at which the committed log had reached the horizon.
+	horizonAt int64
 	// holes is set if the histories are truncated, so some sent events are unknown.
 	holes bool
 }
@@ -173,28 +175,6 @@ func (f *facts) shown(channel string) map[string]history.Seen {
 		}
 	}
 	return byPosition
-}
-
-// indexAfter returns the log index after the acknowledged events that were first sent before t, or 0 if there are none.
-func (f *facts) indexAfter(t int64) (next uint64) {
-	for _, e := range f.fates {
-		if e.ok > 0 && e.sentAt < t {
-			index, _ := splitPosition(e.position)
-			next = max(next, index+1)
-		}
-	}
-	return next
-}
-
-// mayBeGone reports whether retention may have deleted an event: it is below the horizon, or its position is
-// unknown.
-func (f *facts) mayBeGone(k key) bool {
-	e := f.fates[k]
-	if !f.trimmed || e == nil {
-		return false
-	}
-	index, _ := splitPosition(e.position)
-	return e.ok > 0 && index < f.horizon || e.ok == 0 && e.info+e.open > 0
 }
 
 // due returns the events that must be delivered: all stored ones and, in a trimmed run, all acknowledged

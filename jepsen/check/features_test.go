@@ -139,3 +139,34 @@ func TestOnlyAnEventThatHasExpiredMayBeGone(t *testing.T) {
 		require.Equal(t, want, checkSetOf(in).Status, "without the first %d events", gone)
 	}
 }
+
+func TestAnOldEventThatCommitsLateExcusesNoYoungerOne(t *testing.T) {
+	in := good()
+	in.Expect.Expired = in.Ops[4].T
+	in.Ops[18].T = in.Ops[0].T // the tenth event was first sent with the first
+	in.final("n2", "orders", func(s []history.Seen) []history.Seen { return s[3:] })
+	require.Equal(t, Fail, checkSetOf(in).Status)
+}
+
+// A source's acknowledgement has no position.
+func TestOnlyAnOldEventOfASourceMayBeGone(t *testing.T) {
+	for gone, want := range map[int]Status{0: Pass, 5: Fail} {
+		in := good()
+		in.Expect.Expired = in.Ops[4].T
+		in.Ops[2*gone+1].Acks = nil
+		in.final("n2", "orders", func(s []history.Seen) []history.Seen { return slices.Delete(s, gone, gone+1) })
+		require.Equal(t, want, checkSetOf(in).Status, "without event %d", gone+1)
+	}
+}
+
+func TestAnEventOfASourceMayExpireAfterAReaderSawIt(t *testing.T) {
+	in := good()
+	in.Expect.Expired = in.Ops[4].T
+	in.Ops[3].Acks = nil // the second event
+	seen := gather(in.Ops).stored("orders")
+	in.add("reader", history.Op{F: history.Tail, Channel: "orders"}, history.OK, history.Op{Seen: seen})
+	for _, node := range []string{"n1", "n2"} {
+		in.final(node, "orders", func(s []history.Seen) []history.Seen { return s[2:] })
+	}
+	require.Empty(t, Judge(in).Why)
+}

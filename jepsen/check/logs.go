@@ -124,11 +124,6 @@ func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle
 	r.Numbers["accepted "+channel] = int64(len(state.Accepted[channel]))
 }
 
-func belowHorizon(f *facts, position string) bool {
-	index, _ := splitPosition(position)
-	return index < f.horizon
-}
-
 // checkStateHashes: state hashes taken at the same index are the same on every node (I4).
 func checkStateHashes(in Input, _ *facts) *Result {
 	r := newResult("state hashes")

@@ -62,8 +62,7 @@ func checkSetOn(r *Result, f *facts, channel, node string, seen []history.Seen) 
 	}
 	var lost []key
 	for k, e := range f.fates {
-		index, _ := splitPosition(e.position)
-		if k.channel == channel && e.ok > 0 && index >= f.horizon { // what is below it must be somewhere else
+		if k.channel == channel && e.ok > 0 && !f.mayBeGone(k) {
 			if _, ok := there[k]; !ok {
 				lost = append(lost, k)
 			}
