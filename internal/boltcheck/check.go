@@ -227,7 +227,7 @@ func (c *checker) branch(p page, low, high []byte) error {
 
 // leaf checks one leaf page and returns the root pages of the buckets in it.
 func leaf(p page, low, high []byte) (buckets []uint64, err error) {
-	var last []byte
+	keys := make([][]byte, 0, min(p.count, len(p.b)/element))
 	for i := range p.count {
 		at := pageHeader + i*element
 		if at+element > len(p.b) {
@@ -238,11 +238,7 @@ func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if i > 0 && bytes.Compare(last, key) >= 0 || i == 0 && low != nil && !bytes.Equal(key, low) ||
-			high != nil && bytes.Compare(key, high) >= 0 {
-			return nil, damage("page %d: key %d is out of order or differs from its parent's", p.id, i)
-		}
-		last = key
+		keys = append(keys, key)
 		switch {
 		case flags > flagBucket:
 			return nil, damage("page %d: element %d is of kind %#x", p.id, i, flags)
@@ -254,7 +250,7 @@ func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 			buckets = append(buckets, found...)
 		}
 	}
-	return buckets, nil
+	return buckets, ordered(p.id, keys, low, high)
 }
 
 // bucket gives the root pages that a bucket's value leads to: one, or those of an inline page.
@@ -284,6 +280,9 @@ func (p page) content(at int, pos, ksize, vsize uint32) (key, value []byte, err 
 }
 
 func ordered(id uint64, keys [][]byte, low, high []byte) error {
+	if len(keys) == 0 && low != nil {
+		return damage("page %d is empty, but its parent has a key for it", id)
+	}
 	for i, key := range keys {
 		if i > 0 && bytes.Compare(keys[i-1], key) >= 0 || i == 0 && low != nil && !bytes.Equal(key, low) ||
 			high != nil && bytes.Compare(key, high) >= 0 {

@@ -77,3 +77,18 @@ func TestATreePassesTheCheckHoweverItGrowsAndShrinks(t *testing.T) {
 		require.NoError(t, File(vfs.OS, db.Path()), "round %d", round)
 	}
 }
+
+// One flipped bit empties a leaf whose count is a power of two.
+func TestAnEmptyLeafBelowABranchIsDamage(t *testing.T) {
+	db, all := smallPages(t), map[int]bool{}
+	for i := range 30 {
+		all[i] = true
+	}
+	set(t, db, all)
+	content, err := os.ReadFile(db.Path())
+	require.NoError(t, err)
+	leaf := content[bytes.Index(content, numbered(15))/1024*1024:]
+	require.EqualValues(t, flagLeaf, native.Uint16(leaf[8:]))
+	native.PutUint16(leaf[10:], 0)
+	require.ErrorIs(t, check(bytes.NewReader(content), int64(len(content))), ErrDamaged)
+}
