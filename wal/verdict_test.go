@@ -221,7 +221,7 @@ func TestTheEndOfADamagedLogIsOpenUnlessNothingCanHaveFollowed(t *testing.T) {
 	}.check(t)
 }
 
-func TestDamageInASealedSegmentCostsNoIntactEntryAndRevivesNoDeadOne(t *testing.T) {
+func TestDamageInASealedSegmentIsLocatedAndRevivesNoDeadEntry(t *testing.T) {
 	six := func() *draft { return small().write(5, entry(6, 1, 9)) }
 	verdicts{
 		"dead batch is bad":     {six().flip(5, 0).sealed(6, 6), "5", "5", "12345"},
@@ -251,7 +251,7 @@ func TestDamageInASealedSegmentCostsNoIntactEntryAndRevivesNoDeadOne(t *testing.
 			small().zero(4).write(5, entry(2*maxLost, 1, 9)).write(6, entry(7, 1, 9)).sealed(7, 8), "block@4#3", "7 payload@3#5-5 block@4#6-6", "12 block@4#3",
 		},
 		"bad payload in good blocks": {
-			small().miswritten(3, 0).sealed(5, 6), "payload@2#4", "5 payload@2#4-4", "123 record@2#4 conflict@5#4",
+			small().miswritten(3, 0).sealed(5, 6), "payload@2#4", "5 payload@2#4-4", "123 record@2#4",
 		},
 		"bad header in good blocks": {
 			small().miswritten(1, 148).sealed(5, 6), "record@1#2", "5 record@1#2-2", "1345 record@1#2",
@@ -313,4 +313,8 @@ func TestAWalkReportsAGapBetweenIntactBatches(t *testing.T) {
 	img := small().write(5, entry(8, 1, 9)).image()
 	_, err := walked(flatFS{files: img})
 	require.ErrorContains(t, err, "batch starts at index 8")
+
+	img = small().flip(1, 0).write(5, entry(8, 1, 9)).image()
+	_, err = walked(flatFS{files: img})
+	require.ErrorContains(t, err, "batch starts at index 8", "earlier damage does not explain it")
 }

@@ -36,8 +36,8 @@ const (
 // concurrent appends. The largest batch bounds its memory.
 //
 // Walk continues past damage where it can, and returns all *DamageErrors
-// joined. It ignores a torn last batch. An error from fn ends the walk and is
-// returned unchanged.
+// joined. Near damage it may skip intact entries or repeat an index. It ignores
+// a torn last batch. An error from fn ends the walk and is returned unchanged.
 func Walk(fsys vfs.FS, dir string, fn func(Record) error) error {
 	w := walker{fs: fsys, dir: dir, fn: fn}
 	c, err := w.open()
@@ -71,6 +71,7 @@ type walker struct {
 	dir     string
 	fn      func(Record) error
 	damages []error
+	skipped bool // reported damage lies directly behind the last record, and explains a gap there
 }
 
 // open reads the mark first and the directory second, so that on a live log the
@@ -136,15 +137,15 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 	if err := s.checkSize(); err != nil {
 		w.damaged(err)
 	}
-	index, p, earlier := k.hdr.start, uint32(1), len(w.damages)
+	w.skipped = false
+	index, p := k.hdr.start, uint32(1)
 	for p < s.limit() && (k.liveEnd == 0 || index < k.liveEnd) {
 		b, ok, err := s.batchAt(p)
 		if err != nil {
 			return err
 		}
 		if ok {
-			// Only damage in this segment explains a gap.
-			if b.firstIndex < index || b.firstIndex > index && len(w.damages) == earlier {
+			if b.firstIndex < index || b.firstIndex > index && !w.skipped {
 				w.damaged(s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex))
 			}
 			if index, err = w.batch(s, &b, k.liveEnd); err != nil {
@@ -165,11 +166,12 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 			return nil
 		}
 		w.damaged(err)
+		w.skipped = true
 		if p, ok = s.resync(p + 1); !ok {
 			return nil
 		}
 	}
-	if k.liveEnd > 0 && index < k.liveEnd {
+	if index < k.liveEnd && !w.skipped {
 		w.damaged(s.checkSealed(index, k.liveEnd))
 	}
 	return nil
@@ -224,7 +226,7 @@ func (w *walker) batch(s *scanner, b *batch, liveEnd uint64) (next uint64, err e
 		if liveEnd > 0 && h.index >= liveEnd {
 			return errStop
 		}
-		next = h.index + 1
+		next, w.skipped = h.index+1, false
 		if h.hole() {
 			w.damaged(s.damage(b.start, h.index, DamageHole, "%w", errHole))
 			return nil
@@ -239,6 +241,7 @@ func (w *walker) batch(s *scanner, b *batch, liveEnd uint64) (next uint64, err e
 		return liveEnd, nil
 	case err != nil:
 		w.damaged(s.damage(b.start, next, DamageRecord, "batch at block %d: %w", b.start, err))
+		w.skipped = true
 	}
 	return next, nil
 }
