@@ -42,7 +42,7 @@ func TestALateAnswerNeverShortensALease(t *testing.T) {
 		l.extend(time.Now().Add(time.Second))
 		time.Sleep(2*time.Second - 1)
 		require.True(t, l.Valid())
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		require.False(t, l.Valid())
 	})
 }

@@ -2,6 +2,7 @@ package emit
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,7 +127,12 @@ func TestAReloadWaitsForMemoryThatOthersWillFreeAndRetriesLeaveAQuarter(t *testi
 func TestABatchThatIsDiscardedDuringItsAttemptLeavesNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), config()
-		w.control, w.deliver, cfg.Resolved = NewControl(), result(tooMany(0)), func(_, _ uint64) bool { return true }
+		var discarded atomic.Bool
+		w.control, cfg.Resolved = NewControl(), func(_, _ uint64) bool { return discarded.Load() }
+		w.deliver = func(context.Context, *Batch) Result {
+			discarded.Store(true)
+			return tooMany(0)
+		}
 		w.add(1)
 		defer noError(t, w.start(cfg))
 		time.Sleep(time.Minute)

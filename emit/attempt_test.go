@@ -34,6 +34,9 @@ func TestALostEventHasOneOutcomeThatSaysWhy(t *testing.T) {
 			last := w.outcomes[len(w.outcomes)-1]
 			require.Equal(t, []any{delivery.Lost, delivery.ClassTransient}, []any{last.Kind, last.Class}, reason)
 			require.Contains(t, last.Reason, reason)
+			for _, earlier := range w.outcomes[:len(w.outcomes)-1] {
+				require.NotEqual(t, delivery.Lost, earlier.Kind, reason)
+			}
 		})
 	}
 }
@@ -99,7 +102,9 @@ func TestAnOperatorsRetryThatFailsAfterADiscardIsNotReportedAsDelivered(t *testi
 			w.set(func() { w.resolved[1] = delivery.Dead })
 			return transient()
 		})
-		require.NotEqual(t, ReplayDelivered, w.control.Retry(t.Context(), 1).State)
+		got := w.control.Retry(t.Context(), 1)
+		require.Equal(t, ReplayNotDelivered, got.State)
+		require.Contains(t, got.Detail, "503")
 		noError(t, stop)
 	})
 }

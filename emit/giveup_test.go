@@ -23,8 +23,8 @@ func (w *harness) overfull(down bool, priors ...Prior) *runner {
 		b.Prior = priors[i]
 		r.admit(b)
 	}
-	for down && !r.deps.Target.Status().Open {
-		tell(r.deps.Target, transient())
+	if down {
+		w.openBreaker(r.deps.Target)
 	}
 	return r
 }
@@ -57,7 +57,7 @@ func TestABacklogLosesItsRetriesFirstAndWhileTheDestinationWorksOnlyThoseThatKee
 			{true, 9, []Prior{{}, later(1), due(1)}, []uint64{1, 2, 3}},
 			{false, 9, []Prior{{}, later(keepsFailing), due(keepsFailing)}, []uint64{2, 3}},
 			{false, 9, []Prior{{}, later(keepsFailing - 1)}, nil},
-			{false, 9, []Prior{due(1), later(keepsFailing)}, nil},
+			{false, 9, []Prior{due(1), later(keepsFailing)}, nil}, // it waits until the due retry has started
 		} {
 			r := newHarness(t).overfull(c.down, c.priors...)
 			r.sched.slots = c.slots

@@ -348,3 +348,11 @@ func (d *dice) roll(n int) int {
 	defer d.mu.Unlock()
 	return d.r.IntN(n)
 }
+
+// openBreaker reports failures until the breaker opens.
+func (w *harness) openBreaker(to *target.Target) {
+	for n := 0; !to.Status().Open; n++ {
+		require.Less(w.t, n, 1000, "the breaker stays closed")
+		tell(to, transient())
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
@@ -61,7 +62,7 @@ func (q *queueHarness) run() {
 func (q *queueHarness) halt() {
 	if stop := q.stop; stop != nil {
 		q.stop = nil
-		require.NoError(q.t, stop())
+		assert.NoError(q.t, stop()) // it may run in a goroutine of its own
 	}
 }
 

@@ -93,8 +93,8 @@ func TestAScanWaitsForTheThrottleOnlyWithinItsIntervalAndNotForABreaker(t *testi
 		synctest.Test(t, func(t *testing.T) {
 			w, g := newHarness(t), newGraveyard(3)
 			r := replayer(t, w, g, func(cfg *ReplayConfig) { cfg.Config = limitedTo(t, c.rate) })
-			for c.open && !r.deps.Target.Status().Open {
-				tell(r.deps.Target, transient())
+			if c.open {
+				w.openBreaker(r.deps.Target)
 			}
 			require.EqualValues(t, c.resume, r.scan(t.Context(), 0), "%+v", c)
 			require.Equal(t, []int{c.sent, c.sent}, []int{len(w.sends), g.claims}, "%+v", c)
@@ -129,7 +129,8 @@ func TestAScanGoesOnAtAnUnhealthyDestinationUntilItsFirstFailure(t *testing.T) {
 			w, g := newHarness(t), newGraveyard(3)
 			w.deliver = func(_ context.Context, b *Batch) Result { return Result{OK: b.First != failing} }
 			r := replayer(t, w, g)
-			for !r.deps.Target.Status().Open {
+			for n := 0; !r.deps.Target.Status().Open; n++ {
+				require.Less(t, n, 1000, "the breaker stays closed")
 				permit, _ := r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Only})
 				permit.End(time.Now(), target.Sent{Result: transient(), Fate: target.Answered})
 			}

@@ -73,7 +73,7 @@ func TestRestoreSaysWhatIsWrongWithAStream(t *testing.T) {
 		"checksum":           with(body, 1, 0),
 		"the trailer says 0": with(body, ^uint32(0), make([]byte, 8)...),
 		"no such table":      with(body, 0, byte(tableEnd), 0, 0),
-		"damaged snapshot":   with(body, 0, byte(tableMeta), 9),
+		"byte string of 9":   with(body, 0, byte(tableMeta), 9),
 		"unexpected EOF":     bytes.NewReader(body),
 		errDisk.Error():      io.MultiReader(bytes.NewReader(body), iotest.ErrReader(errDisk)),
 	} {

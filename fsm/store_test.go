@@ -224,5 +224,6 @@ func TestACheckpointWritesOnlyTheRowsThatHaveChangedSinceTheLast(t *testing.T) {
 	clear(r.store.rows)
 	r.apply(command.Tick{})
 	require.NoError(t, r.m.Checkpoint())
+	require.NotEmpty(t, r.store.rows)
 	require.Less(t, len(r.store.rows), 4)
 }

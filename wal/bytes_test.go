@@ -16,7 +16,10 @@ import (
 // packed lays out fields as the diagrams of docs/internals/format/wal.md do.
 func packed(fields ...any) (b []byte) {
 	for _, f := range fields {
-		b, _ = binary.Append(b, le, f)
+		var err error
+		if b, err = binary.Append(b, le, f); err != nil {
+			panic(err)
+		}
 	}
 	return b
 }

@@ -47,7 +47,7 @@ func TestTheMarkFollowsTheLogAfterOneIntervalAndAnIdleLogWritesNothing(t *testin
 				require.NoError(t, write(l, entries(index+1, index+1, 3, 1)))
 				synctest.Wait()
 				require.Equal(t, before, markOf(t, mem).seq)
-				time.Sleep(2)
+				time.Sleep(2 * time.Nanosecond)
 				m := markOf(t, mem.CrashClone(0, 0))
 				require.Equal(t, []uint64{before + 1, index + 1, 3}, []uint64{m.seq, m.lastIndex, m.lastTerm})
 				require.NoError(t, l.GiveUp())

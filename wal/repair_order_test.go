@@ -181,7 +181,7 @@ func TestTheMarkKeepsTheFormerEndAfterACutUntilALeaderOverrulesIt(t *testing.T) 
 	}
 }
 
-func TestASegmentThatIsDroppedAtAnyStepOfARepairLeavesNothingBehind(t *testing.T) {
+func TestASegmentThatIsDroppedDuringARepairLeavesNothingBehind(t *testing.T) {
 	for _, at := range []errfs.Kind{errfs.Open, errfs.Sync, errfs.Rename} {
 		synctest.Test(t, func(t *testing.T) {
 			disk := &countingFS{FS: image{}.put(t)}

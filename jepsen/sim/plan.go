@@ -159,10 +159,10 @@ func (p plan) validate() error {
 	}
 	for i, s := range p.Steps {
 		if !slices.ContainsFunc(allKinds(), func(k kind) bool { return k.name == s.Kind }) {
-			return fmt.Errorf("Steps[%d]: the Kind %q is unknown; the totals of a run list the kinds", i, s.Kind)
+			return fmt.Errorf("in Steps[%d]: the Kind %q is unknown; the totals of a run list the kinds", i, s.Kind)
 		}
 		if targets := kindOf(s.Kind).targets(p); !slices.Contains(targets, s.Target) {
-			return fmt.Errorf("Steps[%d]: %s cannot have the Target %q in this plan: want one of %q", i, s.Kind, s.Target, slices.Compact(slices.Sorted(slices.Values(targets))))
+			return fmt.Errorf("in Steps[%d]: %s cannot have the Target %q in this plan: want one of %q", i, s.Kind, s.Target, slices.Compact(slices.Sorted(slices.Values(targets))))
 		}
 	}
 	return nil

@@ -74,7 +74,7 @@ func TestAReaderKeepsAFewRequestsAheadAndTellsAnInterruptionFromTheEnd(t *testin
 		p.store.takeCount()
 		state := read(endingIn(t, time.Second))
 		time.Sleep(time.Minute)
-		require.LessOrEqual(t, p.store.takeCount()[methodGet], partsAhead)
+		require.Equal(t, partsAhead-1, p.store.takeCount()[methodGet], "one more starts when the reader waits")
 		_, err := io.ReadAll(state)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	})
@@ -187,7 +187,14 @@ func TestAnObjectBehindAFullWindowIsSentWithoutAFurtherAppend(t *testing.T) {
 func TestEachHeadHasTheHoldersTimeAsItIsThenOrNone(t *testing.T) {
 	for _, now := range []time.Time{{}, time.Unix(1e9, 0).UTC()} {
 		simulate(t, func(t *testing.T, o *objects) {
-			w, err := newProcess(t, o).follower.TakeOver(t.Context(), Config{Now: func() time.Time { return now }})
+			began := time.Now()
+			clock := func() time.Time {
+				if time.Since(began) < beatEvery {
+					return began
+				}
+				return now
+			}
+			w, err := newProcess(t, o).follower.TakeOver(t.Context(), Config{Now: clock})
 			require.NoError(t, err)
 			defer w.Close()
 			time.Sleep(3 * beatEvery)

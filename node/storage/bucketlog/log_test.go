@@ -102,7 +102,7 @@ func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
 		store.away.Store(true)
 		time.Sleep(l.Writer.Tenure() - stalledAfter)
 		require.NoError(t, l.CheckWrite())
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		require.ErrorIs(t, l.CheckWrite(), errAway, "an idle holder notices the outage")
 		require.ErrorIs(t, l.CheckLease(time.Millisecond), errAway)
 	})
