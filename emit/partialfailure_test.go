@@ -310,10 +310,10 @@ func TestARunWithoutRoomSaysSoAndReturnsWhatItBorrowed(t *testing.T) {
 		waiting, err := w.control.Inspect(t.Context(), 1, 1)
 		require.NoError(t, err)
 		require.True(t, waiting.OutOfRoom)
-		require.Equal(t, roomStep, w.room.lent)
+		require.Equal(t, roomStep, w.room.lentNow())
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		require.Zero(t, w.pending())
-		require.Zero(t, w.room.lent)
+		require.Zero(t, w.room.lentNow())
 	})
 }

@@ -130,6 +130,13 @@ func TestARunningEmitterReturnsRoomThatItNoLongerNeeds(t *testing.T) {
 		require.True(t, w.room.lend("ch", false))
 		w.look(func(r *runner) { r.loan.size = roomStep })
 		w.statusAt(time.Second)
-		require.Zero(t, w.room.lent)
+		require.Zero(t, w.room.lentNow())
 	})
+}
+
+// lentNow is for tests in which a Run uses the room meanwhile.
+func (m *Room) lentNow() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.lent
 }
