@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// If test/systems.sh missed a call of systems.Only, neither "make test" nor "make test-systems" would run that test.
+// If test/run.sh missed a call of systems.Only, neither "make test" nor "make test-systems" would run that test.
 func TestSystemsTestsCanBeFound(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.dir == "." || s.dir == "internal/testkit/systems" || under(s.dir, "connect") { // test/connect.sh runs all its tests
+		if s.dir == "." || s.dir == "internal/testkit/systems" || under(s.dir, "connect") { // make test-connect runs all its tests
 			continue
 		}
 		require.False(t, strings.Contains(string(s.text), `"PENSTOCK_SYSTEMS"`),

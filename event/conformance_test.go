@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/systems"
 )
 
 // scenario is one example of a scenario outline of http-protocol-binding.feature.
@@ -77,6 +79,7 @@ func readFeature(t *testing.T, path string) []scenario {
 
 // The HTTP scenarios of the CloudEvents conformance suite, read from its file.
 func TestCloudEventsConformance(t *testing.T) {
+	systems.Only(t)
 	scenarios := readFeature(t, filepath.Join(corpus(t, "cloudevents-conformance"), "http-protocol-binding.feature"))
 	require.Len(t, scenarios, 4, "binary and structured, two content types each")
 	for _, s := range scenarios {
@@ -116,6 +119,7 @@ func TestCloudEventsConformance(t *testing.T) {
 
 // Real payloads come out of each mode as they went in.
 func TestGitHubPayloadsSurviveEachMode(t *testing.T) {
+	systems.Only(t)
 	payloads := files(t, corpus(t, "github-webhooks"), "*.json")
 	require.Len(t, payloads, 180)
 	var all []Event

@@ -7,11 +7,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/systems"
 )
 
 // This runs the suite of JSON parser inputs. y_ must be accepted, and n_ must be refused with a position. i_ follows
 // the rule in json.go, and must not panic.
 func TestJSONTestSuite(t *testing.T) {
+	systems.Only(t)
 	suite := files(t, corpus(t, "json-test-suite"), "*.json")
 	for name, b := range suite {
 		events, err := parse(t, header("Content-Type", "application/json"), b)

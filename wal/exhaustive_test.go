@@ -21,15 +21,10 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"
 )
-
-// raceEnabled makes these tests take samples, because the race detector slows them tenfold and finds nothing in them.
-// PENSTOCK_FULL=1 runs all cases.
-var raceEnabled bool
-
-func full() bool { return os.Getenv("PENSTOCK_FULL") == "1" }
 
 // flatFS is a read-only directory over byte slices, without copies or locks. The test changes the slices between reads.
 type flatFS struct {
@@ -393,7 +388,7 @@ func (sp *specimen) compareEntry(seg *segment, index uint64) error {
 // counts the outcomes.
 func (sp *specimen) each(t *testing.T, n, step int, fn func(sp *specimen, i int) (outcome, error)) map[outcome]int {
 	t.Helper()
-	if raceEnabled && !full() {
+	if !systems.On() { // all cases take minutes, so only "make test-systems" tries them
 		step *= 151
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // much garbage, little of it lives

@@ -12,8 +12,12 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs/memfs"
 )
+
+// raceEnabled is set by race_test.go.
+var raceEnabled bool
 
 // A disk may put a write in the wrong place. Its checksums are then right.
 func TestAReadNeverReturnsAnotherRecordThatLiesInItsPlace(t *testing.T) {
@@ -58,7 +62,7 @@ func TestAnEntryThatLeavesTheCacheLeavesTheMemory(t *testing.T) {
 
 func TestAReadFromTheDiskAllocatesNoBufferForItsBlocks(t *testing.T) {
 	if raceEnabled {
-		t.Skip("the race detector empties pools at random")
+		systems.RunsWith(t, "test, because the race detector empties pools at random")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		l := openWith(t, newDraft(32).write(5, entry(6, 1, headFrom-recordHeaderSize)).image().put(t), nil)

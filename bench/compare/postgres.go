@@ -25,7 +25,7 @@ type postgres struct {
 func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb") // the pattern is valid
 	if len(found) == 0 {
-		return nil, errors.New("PostgreSQL is not installed: make receiver-deps")
+		return nil, errors.New("PostgreSQL is not installed: make postgresql-deps")
 	}
 	bin, home := filepath.Dir(found[len(found)-1]), filepath.Join(dir, "postgres")
 	// The server may run as another user, who must be able to create the data directory.

@@ -127,7 +127,7 @@ func TestX12ARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 
 func TestX12AnUncleanElectionIsAGap(t *testing.T) {
 	if parallel(t); !systems.Full() {
-		t.Skip("it needs three brokers: set PENSTOCK_FULL=1")
+		systems.RunsWith(t, "soak, because it needs three brokers")
 	}
 	h := newHost(topicIn(t, kafkatest.Start(t, kafkatest.Options{Brokers: 3}), 1, "unclean.leader.election.enable=true"))
 	h.Move(0, 1, 2)

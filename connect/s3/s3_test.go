@@ -39,7 +39,7 @@ func TestSinkSurvivesFaults(t *testing.T) {
 func TestSinkSurvivesFaultsOfSeaweedFS(t *testing.T) {
 	systems.Only(t)
 	if !systems.Full() {
-		t.Skip("only in make soak, because SeaweedFS needs 20 s after each restart")
+		systems.RunsWith(t, "soak, because SeaweedFS needs 20 s after each restart")
 	}
 	surviveFaults(t, s3test.NewSeaweedFS(t))
 }

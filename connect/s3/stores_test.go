@@ -88,7 +88,7 @@ func TestQ36DuckDBReadsTheFolderOfADayFromBothStores(t *testing.T) {
 		}
 		return b
 	}
-	for _, server := range []*s3test.Server{s3test.New(t), s3test.NewSeaweedFS(t)} {
+	writeAndQuery := func(t *testing.T, server *s3test.Server) {
 		for extension, more := range map[string]suite.Map{
 			"parquet": {"format": "parquet"}, "ndjson.gz": {"compression": "gzip"}, "ndjson.zst": {"compression": "zstd"},
 		} {
@@ -105,6 +105,11 @@ func TestQ36DuckDBReadsTheFolderOfADayFromBothStores(t *testing.T) {
 			require.Equal(t, "2026-03-04,2\n2026-03-05,4", server.Query(`SELECT date, count(*) FROM 'orders/*/*.`+extension+`' GROUP BY 1 ORDER BY 1`))
 		}
 	}
+	t.Run("versitygw", func(t *testing.T) { writeAndQuery(t, s3test.New(t)) })
+	t.Run("SeaweedFS", func(t *testing.T) {
+		systems.OnlyInAll(t)
+		writeAndQuery(t, s3test.NewSeaweedFS(t))
+	})
 }
 
 func TestQ36AReplayedDeadLetterHasTheFolderOfItsFirstAttempt(t *testing.T) {

@@ -19,7 +19,7 @@ version=$(cat VERSION)
 revision=$(git describe --always --abbrev=40 --exclude '*' --dirty 2>/dev/null || echo unknown)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 1)}
 export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
-export CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0
+export CGO_ENABLED=0 GOFLAGS="-trimpath -gcflags=all=-dwarf=false" GOAMD64=v1 GOARM64=v8.0
 
 # The functions below work on the platform in $os and $arch. Its files are named $name.*, and $tmp is its own.
 

@@ -68,6 +68,7 @@ func TestS10ABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
 
 // A write reports that the disk is full. The file keeps its content, and accepts the whole write once there is space.
 func TestStoreSurvivesAFullDisk(t *testing.T) {
+	systems.Only(t)
 	dir := smallDisk(t)
 	s, err := Open(filepath.Join(dir, "fsm.db"), Config{})
 	require.NoError(t, err)

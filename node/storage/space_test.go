@@ -17,6 +17,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/node/config"
 )
@@ -80,6 +81,7 @@ func remember(t *testing.T, m *fsm.Machine, count int) {
 // A checkpoint waits if it does not fit beside the log's share of the disk. The node refuses events before that point.
 // The log can still use all remaining space and its reserve. Once the log is closed, the checkpoint may use everything.
 func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
+	systems.Only(t)
 	const segment = 4 << 20
 	cfg := alone(t)
 	cfg.WAL.SegmentBytes = segment
@@ -119,6 +121,7 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 }
 
 func TestDefaultLimitsAreSharesOfTheDisk(t *testing.T) {
+	systems.Only(t)
 	cfg := alone(t)
 	onSmallDisk(t, cfg.Node.DataDir, 1000)
 	require.EqualValues(t, 600<<20, logLimit(cfg))

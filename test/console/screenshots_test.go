@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/internal/testkit/systems"
 )
 
 var screenshots = flag.String("screenshots", "", "take the screenshots whose names match this regular expression")
@@ -31,7 +32,7 @@ var published = map[string]string{
 // TestScreenshots is "make screenshots". It also requires that no page is wider than its window.
 func TestScreenshots(t *testing.T) {
 	if *screenshots == "" {
-		t.Skip("run make screenshots")
+		systems.RunsWith(t, "screenshots")
 	}
 	c, b := startCluster(t), startBrowser(t)
 	home := consoleOf(c.nodes[1])

@@ -105,7 +105,10 @@ func TestBucketKeepsTheWholeJobWhenAllDisksAreLost(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	t.Run("versitygw", func(t *testing.T) { loseAllDisks(t, startVersity(t)) })
-	t.Run("SeaweedFS", func(t *testing.T) { loseAllDisks(t, testbucket.SeaweedFS(t, "../../bin/servers/seaweedfs/bin/weed")) })
+	t.Run("SeaweedFS", func(t *testing.T) {
+		systems.OnlyInAll(t)
+		loseAllDisks(t, testbucket.SeaweedFS(t, "../../bin/servers/seaweedfs/bin/weed"))
+	})
 }
 
 func loseAllDisks(t *testing.T, store *testbucket.Server) {

@@ -38,7 +38,7 @@ func printed(t *testing.T, mark string, replace ...string) string {
 // toolPath returns a path within a package that tools/servers/install.sh has unpacked. It may have wildcards.
 func toolPath(t *testing.T, name, path string) string {
 	found, _ := filepath.Glob(filepath.Join("../../bin/servers", name, path))
-	require.NotEmpty(t, found, "%s of %s is missing: run make tools-deps", path, name)
+	require.NotEmpty(t, found, "%s of %s is missing: run make all-deps", path, name)
 	absolute, err := filepath.Abs(found[0])
 	require.NoError(t, err)
 	return absolute
@@ -137,6 +137,7 @@ func TestAlertmanagerSendsEachAlertAsOneEvent(t *testing.T) {
 
 func TestSyslogNGSendsEachMessageAsOneEvent(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	t.Parallel()
 	n, port := startToolTarget(t, "logs", options{}), launch.Ports(t, 1)
 	config := "@version: current\n" + n.settings("# syslog-ng.conf") +
@@ -161,6 +162,7 @@ func TestSyslogNGSendsEachMessageAsOneEvent(t *testing.T) {
 
 func TestCollectdSendsEachValueAsOneEventAfterAChallenge(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	t.Parallel()
 	n := startToolTarget(t, "metrics", options{})
 	config := fmt.Sprintf("Hostname \"web1\"\nBaseDir \".\"\nPluginDir %q\nTypesDB %q\nInterval 0.1\nLoadPlugin memory\n",

@@ -23,6 +23,7 @@ replay: delivered
 
 func TestAClientFromOapiCodegenSendsReadsExplainsAndReplays(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	t.Parallel()
 	n := startNode(t, "")
 	n.write("openapi.yaml", n.call("GET", "/openapi.yaml", ""))

@@ -41,7 +41,7 @@ func TestPowerCutsLoseNothing(t *testing.T) {
 // harness's long form has one round.
 func TestPauseAndPowerCutOfTheNewestLoseNothing(t *testing.T) {
 	if !full() {
-		t.Skip("the short form is a scenario of the fault harness; PENSTOCK_FULL=1 plays 20 rounds, about 15 minutes")
+		systems.RunsWith(t, "soak")
 	}
 	faults := run(t, "--nemesis", "pause-kill", "--time", "15m", "--min-faults", "20")
 	require.GreaterOrEqual(t, strings.Count(faults, `"phase":"confirmed"`), 20)

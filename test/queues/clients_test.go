@@ -46,7 +46,7 @@ func TestTheGoSDKSendsReceivesAndDeletesAtThreeNodes(t *testing.T) {
 	require.EqualValues(t, 1, c.ledger("jobs").Delivered)
 }
 
-// servers is where "make queue-deps" installs the clients.
+// servers is where "make queue-deps" and "make all-deps" install the clients.
 const servers = "../../bin/servers/"
 
 // Each program gets the name of its queue, checks its own answers, and acknowledges at least one message.
@@ -63,12 +63,17 @@ func TestClientsOfSQSWork(t *testing.T) {
 		"symfony":     {"/usr/bin/php", "testdata/messenger.php"},
 	} {
 		node = (node + 1) % len(c.nodes)
-		if t.Run(name, func(t *testing.T) { run(t, c.env(node), command[0], append(command[1:], name)...) }) {
+		t.Run(name, func(t *testing.T) {
+			if !strings.HasPrefix(name, "boto3") {
+				systems.OnlyInAll(t)
+			}
+			run(t, c.env(node), command[0], append(command[1:], name)...)
 			row := c.ledger(name)
-			require.True(t, row.Delivered > 0 && row.Pending == 0, "%s: %+v", name, row)
-		}
+			require.True(t, row.Delivered > 0 && row.Pending == 0, "%+v", row)
+		})
 	}
 	t.Run("gocloud", func(t *testing.T) {
+		systems.OnlyInAll(t)
 		out := run(t, c.env(1), servers+"gocloud/suite", "-test.v", "-test.run", "TestConformanceSQSTopic")
 		require.GreaterOrEqual(t, strings.Count(out, "--- PASS"), 13, out)
 	})
@@ -77,6 +82,7 @@ func TestClientsOfSQSWork(t *testing.T) {
 
 // celery runs the program of the guide. This version takes no other CA, so it speaks plain text.
 func (c *cluster) celery(t *testing.T) {
+	systems.OnlyInAll(t)
 	dir := t.TempDir()
 	tasks := strings.Replace(pythonOfGuide(t)[1][1], "127.0.0.1:7075", c.sqs[2], 1)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "tasks.py"), []byte(tasks), 0o600))

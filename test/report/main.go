@@ -1,40 +1,42 @@
-// Command report runs "go test -json", and remembers the tests that skip. Without -v, go test does not
-// mention them at all.
+// Command report runs "go test -json", and keeps the result of each test. Without -v, go test neither counts its tests
+// nor mentions those that skip.
 //
-//	report LIST COMMAND...   runs the command, shows what plain go test would, and appends to the file LIST
-//	report LIST              prints and removes LIST
+//	report RESULTS COMMAND...   runs the command, shows what plain go test would, and appends to the file RESULTS
+//	report RESULTS              lists the tests that failed or were left out, counts all in one line, and removes RESULTS
 //
-// Tests that skip only because they belong to "make test-systems" are not listed.
+// A test that skips only because it belongs to another target is neither listed nor counted.
 package main
 
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"slices"
-	"strings"
 )
 
 func main() {
 	var err error
 	switch len(os.Args) {
 	case 1:
-		err = errors.New("usage: report LIST [COMMAND...]")
+		err = errors.New("usage: report RESULTS [COMMAND...]")
 	case 2:
-		err = printList(os.Args[1])
+		err = summarizeFile(os.Args[1])
 	default:
 		err = run(os.Args[1], os.Args[2:])
 	}
-	if err != nil {
+	var exit *exec.ExitError
+	switch {
+	case errors.As(err, &exit): // go test has said why
+		os.Exit(1)
+	case err != nil:
 		fmt.Fprintln(os.Stderr, "report:", err)
 		os.Exit(1)
 	}
 }
 
-func run(listPath string, command []string) error {
-	list, err := os.OpenFile(listPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+func run(resultsPath string, command []string) error {
+	results, err := os.OpenFile(resultsPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
@@ -45,20 +47,16 @@ func run(listPath string, command []string) error {
 		err = cmd.Start()
 	}
 	if err != nil {
-		return errors.Join(err, list.Close())
+		return errors.Join(err, results.Close())
 	}
-	r := reporter{screen: os.Stdout, list: list, verbose: slices.Contains(command, "-v")}
-	return errors.Join(r.read(events), cmd.Wait(), list.Close())
+	r := reporter{screen: os.Stdout, results: results, verbose: slices.Contains(command, "-v")}
+	return errors.Join(r.read(events), cmd.Wait(), results.Close())
 }
 
-func printList(path string) error {
-	list, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New("no test has run")
-	}
+func summarizeFile(path string) error {
+	results, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("\nTests left out: %d\n%s", strings.Count(string(list), "\n"), list)
-	return os.Remove(path)
+	return errors.Join(summarize(os.Stdout, string(results)), os.Remove(path))
 }

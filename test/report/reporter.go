@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
@@ -18,9 +19,11 @@ type testEvent struct{ Action, Package, Test, Output string }
 // reporter turns test events back into the output of go test.
 type reporter struct {
 	screen  io.Writer
-	list    io.Writer // gets a line for each test that was left out
+	results io.Writer // gets a line for each result, which begins with passed, failed or leftOut
 	verbose bool
 	held    []testEvent // the output of running tests, which is shown only if they fail
+
+	failedPackages []string
 }
 
 func (r *reporter) read(events io.Reader) error {
@@ -41,18 +44,59 @@ func (r *reporter) read(events io.Reader) error {
 	}
 }
 
+// The first words of the lines of results.
+const (
+	passed  = "passed: "
+	failed  = "FAILED: "
+	leftOut = "left out: "
+)
+
 func (r *reporter) take(e testEvent) {
-	switch {
-	case e.Output != "":
+	if e.Output != "" {
 		r.output(e)
-	case e.Action == "fail" && !r.verbose:
-		fmt.Fprint(r.screen, strings.Join(r.release(e), ""))
-	case e.Action == "pass" || e.Action == "skip" || e.Action == "fail":
-		reason := lastLogged(r.release(e))
-		if e.Action == "skip" && e.Test != "" && reason != systems.Reason {
-			fmt.Fprintf(r.list, "  %s %s: %s\n", e.Package, e.Test, reason)
+		return
+	}
+	if e.Action != "pass" && e.Action != "fail" && e.Action != "skip" {
+		return
+	}
+	output := r.release(e)
+	if e.Action == "fail" && !r.verbose {
+		fmt.Fprint(r.screen, strings.Join(output, ""))
+	}
+	r.record(e, lastLogged(output))
+}
+
+// record counts top-level tests. It also counts a subtest that was left out, and a package that failed although none of
+// its tests did, for example because it does not compile.
+func (r *reporter) record(end testEvent, lastMessage string) {
+	name := strings.TrimSpace(end.Package + " " + end.Test)
+	topLevel := end.Test != "" && !strings.Contains(end.Test, "/")
+	switch {
+	case end.Action == "pass" && topLevel:
+		fmt.Fprintln(r.results, passed+name)
+	case end.Action == "fail" && (topLevel || end.Test == "" && !slices.Contains(r.failedPackages, end.Package)):
+		r.failedPackages = append(r.failedPackages, end.Package)
+		fmt.Fprintln(r.results, failed+name)
+	case end.Action == "skip" && end.Test != "" && !strings.HasPrefix(lastMessage, systems.SkipPrefix):
+		fmt.Fprintln(r.results, leftOut+name+": "+lastMessage)
+	}
+}
+
+// summarize prints the results that need attention, and then one line that counts all. It fails if no test has run.
+func summarize(screen io.Writer, results string) error {
+	counts := map[string]int{}
+	for line := range strings.Lines(results) {
+		kind := line[:strings.Index(line, ": ")+len(": ")]
+		counts[kind]++
+		if kind != passed {
+			fmt.Fprint(screen, line)
 		}
 	}
+	fmt.Fprintf(screen, "%d passed, %d failed, %d skipped\n", counts[passed], counts[failed], counts[leftOut])
+	if counts[passed]+counts[failed] == 0 {
+		return errors.New("no test has run")
+	}
+	return nil
 }
 
 func (r *reporter) output(e testEvent) {

@@ -3,7 +3,6 @@ package main
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -12,31 +11,59 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestSample is the input of the test below.
-func TestSample(t *testing.T) {
+// sample skips the tests that are only the input of the test below.
+func sample(t *testing.T) {
 	if os.Getenv("PENSTOCK_SAMPLE") == "" {
-		return
+		systems.RunsWith(t, "nothing: it is the input of another test")
 	}
-	t.Run("passes", func(t *testing.T) { t.Log("quiet") })
-	t.Run("skips", func(t *testing.T) { t.Log("earlier"); t.Skip("no engine") })
-	t.Run("elsewhere", func(t *testing.T) { t.Skip(systems.Reason) })
-	t.Run("fails", func(t *testing.T) { t.Error("wrong value") })
-	t.Run("dies", func(t *testing.T) { t.Log("last words"); os.Exit(3) })
 }
 
-func TestReportShowsFailuresAndListsTheTestsThatWereLeftOut(t *testing.T) {
-	self, err := filepath.Abs(os.Args[0])
-	require.NoError(t, err)
-	sample := exec.Command("go", "tool", "test2json", "-p", "sample", self, "-test.v=test2json", "-test.run=^TestSample$")
-	sample.Env = append(os.Environ(), "PENSTOCK_SAMPLE=1")
-	events, err := sample.Output()
-	require.Error(t, err)
+func TestSamplePasses(t *testing.T) {
+	sample(t)
+	t.Log("quiet")
+	t.Run("skips", func(t *testing.T) { t.Log("earlier"); t.Skip("no engine") })
+	t.Run("elsewhere", func(t *testing.T) { systems.RunsWith(t, "soak") })
+}
 
-	var screen, list strings.Builder
-	r := reporter{screen: &screen, list: &list}
+func TestSampleFails(t *testing.T) {
+	sample(t)
+	t.Run("part", func(t *testing.T) { t.Error("wrong value") })
+}
+
+func TestSampleDies(t *testing.T) {
+	sample(t)
+	t.Log("last words")
+	os.Exit(3)
+}
+
+// reportOf runs the sample tests that match the pattern, and returns what the report shows during the run and at its end.
+func reportOf(t *testing.T, pattern string) (during, end string, err error) {
+	cmd := exec.Command("go", "test", "-json", "-vet=off", "-count=1", "-run", pattern, ".")
+	cmd.Env = append(os.Environ(), "PENSTOCK_SAMPLE=1")
+	events, _ := cmd.Output() // some samples fail
+	var screen, results, summary strings.Builder
+	r := reporter{screen: &screen, results: &results}
 	require.NoError(t, r.read(strings.NewReader(string(events))))
-	require.Equal(t, "  sample TestSample/skips: no engine\n", list.String())
-	require.Contains(t, screen.String(), "wrong value")
-	require.Contains(t, screen.String(), "last words")
-	require.NotContains(t, screen.String(), "quiet")
+	err = summarize(&summary, results.String())
+	return screen.String(), summary.String(), err
+}
+
+func TestReportShowsFailuresAndListsOnlyTheTestsThatNoOtherTargetRuns(t *testing.T) {
+	during, end, err := reportOf(t, "^TestSample(Passes|Fails)$")
+	require.NoError(t, err)
+	require.Contains(t, during, "wrong value")
+	require.NotContains(t, during, "quiet")
+	require.Regexp(t, `^left out: \S+ TestSamplePasses/skips: no engine\nFAILED: \S+ TestSampleFails\n1 passed, 1 failed, 1 skipped\n$`, end)
+}
+
+func TestReportCountsAPackageThatDiesAndShowsItsLastOutput(t *testing.T) {
+	during, end, err := reportOf(t, "^TestSampleDies$")
+	require.NoError(t, err)
+	require.Contains(t, during, "last words")
+	require.Contains(t, end, "0 passed, 1 failed, 0 skipped")
+}
+
+func TestReportFailsIfNoTestHasRun(t *testing.T) {
+	_, _, err := reportOf(t, "^TestThatWasRenamed$")
+	require.ErrorContains(t, err, "no test has run")
 }

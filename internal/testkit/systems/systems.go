@@ -1,7 +1,8 @@
-// Package systems divides the tests between "make test" and "make test-systems".
+// Package systems divides the tests between the targets of the Makefile.
 //
-// The first target runs the package tests and one path through each feature. The second runs attacks, upgrades,
-// tests against real servers, repeats and exhaustive forms.
+// "make test" and "make test-e2e" run every test that does not call this package. "make test-systems" runs attacks,
+// exhaustive forms, tests that need root, and tests against one real server or client of each kind. "make test-all" adds
+// the other servers and clients.
 package systems
 
 import (
@@ -9,19 +10,37 @@ import (
 	"testing"
 )
 
-// Reason is the message with which Only skips.
-const Reason = "systems test: run it with make test-systems, or set PENSTOCK_SYSTEMS=1"
+// SkipPrefix begins the message of a test that skips only because it belongs to another target. Such a test is not
+// listed as left out.
+const SkipPrefix = "this test runs with make "
 
-// Only skips the test unless PENSTOCK_SYSTEMS=1 or PENSTOCK_FULL=1 is set.
+// RunsWith skips the test, and names the target of the Makefile that runs it.
+func RunsWith(t testing.TB, target string) {
+	t.Helper()
+	t.Skip(SkipPrefix + target)
+}
+
+// Only skips the test unless [On].
 //
 // Call it directly in the body of a top-level test, not in a subtest or a helper, because "make test-systems"
 // finds its tests by this call.
 func Only(t *testing.T) {
 	t.Helper()
 	if !On() {
-		t.Skip(Reason)
+		RunsWith(t, "test-systems, or with PENSTOCK_SYSTEMS=1")
 	}
 }
 
-// On reports whether the systems tests run, and real servers are thus installed.
-func On() bool { return os.Getenv("PENSTOCK_SYSTEMS") == "1" || os.Getenv("PENSTOCK_FULL") == "1" }
+// OnlyInAll skips a systems test, or one of its subtests, unless PENSTOCK_ALL=1 or PENSTOCK_FULL=1 is set. CI does not
+// run it. Use it only for a second server or client of a kind that another test covers.
+func OnlyInAll(t testing.TB) {
+	t.Helper()
+	if os.Getenv("PENSTOCK_ALL") != "1" && !full() {
+		RunsWith(t, "test-all, or with PENSTOCK_ALL=1")
+	}
+}
+
+// On reports whether PENSTOCK_SYSTEMS=1 or PENSTOCK_FULL=1 is set. Real servers are then installed.
+func On() bool { return os.Getenv("PENSTOCK_SYSTEMS") == "1" || full() }
+
+func full() bool { return os.Getenv("PENSTOCK_FULL") == "1" }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/systems"
 )
 
 // blockLimit bounds one block of the page. The drill is the longest.
@@ -42,7 +44,7 @@ func TestMain(m *testing.M) {
 // begin installs the release as the page says, unless an earlier test has. Afterwards it checks the release.
 func begin(t *testing.T) {
 	if os.Getenv("PENSTOCK_KUBERNETES") != "1" {
-		t.Skip("needs real kubelets: run it with make test-kubernetes")
+		systems.RunsWith(t, "test-kubernetes")
 	}
 	require.False(t, user.broken, "an earlier test has left the release in an unknown state")
 	user.broken = true

@@ -1,0 +1,25 @@
+# The benchmarks. The Makefile includes this file. bench/ is a separate module, so that the systems that it compares
+# Penstock with stay out of go.mod.
+
+SECONDS   ?= 3
+ROUNDS    ?= 5
+PARTS     ?= single,slow,queues,ingest,emit,filters,outbox,tls,traces,connectors,distant
+# The benchmarks measure the disk of this directory.
+BENCH_DIR ?= $(CURDIR)/bin
+
+.PHONY: bench bench-builds bench-bucket bin/compare
+
+bench: e2e-deps build-core bin/compare ## compare with other systems, and write the tables of docs/reference/benchmarks.md
+	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) -old '$(OLD)' $(ARGS)
+
+bench: $(if $(findstring outbox,$(PARTS))$(findstring single,$(PARTS)),postgresql-deps)
+bench: $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),build connect-deps)
+
+bench-builds: build bin/compare ## compare with another binary: make bench-builds OLD=path/to/penstock
+	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds $(SECONDS) -parts builds $(ARGS)
+
+bench-bucket: build bin/versitygw ## the measurements of docs/operate/bucket.md, in six minutes
+	PENSTOCK_FULL=1 $(GO) test -count=1 -timeout 30m -run TestBucketMeasure -v ./test/e2e
+
+bin/compare:
+	$(COMPILE) -C bench build -o $(CURDIR)/$@ ./compare

@@ -1,0 +1,92 @@
+#!/usr/bin/env bash
+# Usage: test/run.sh SUITE... -- [FLAG...]
+#
+# Runs suites of tests one after the other, and ends with one line that counts them. Each suite is a function below.
+# The flags go to go test. Use the targets of the Makefile, which build and install what each suite needs.
+set -uo pipefail
+cd "$(dirname "$0")/.."
+go=${GO:-go}
+report=("$PWD/bin/report" "$(mktemp)")
+
+suites=()
+while [ $# -gt 0 ] && [ "$1" != -- ]; do
+	suites+=("$1")
+	shift
+done
+flags=("${@:2}")
+
+# go_test ARGUMENT... The flags come last, so that they override those of a suite.
+go_test() { "${report[@]}" "$go" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"}; }
+
+# The race detector needs a second copy of every library. The largest are not optimized, so that they compile faster.
+race_flags=(-race)
+for large in github.com/aws google.golang.org/grpc github.com/miekg golang.org/x/net; do
+	race_flags+=("-gcflags=$large/...=-dwarf=false -N -l")
+done
+# By default, every binary with the race detector sleeps for a second before it exits.
+export GORACE=${GORACE:-atexit_sleep_ms=50}
+
+# with_tests PATTERN... lists the packages that have tests.
+with_tests() { "$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@"; }
+
+# One more than there are cores, because some tests wait.
+jobs=$(($(getconf _NPROCESSORS_ONLN) + 1))
+
+# The slowest packages come first, so that none of them runs alone at the end.
+module=$("$go" list -m)
+unit_packages() {
+	with_tests ./node ./fsm ./cluster ./wal ./emit ./node/api ./... "$module/client/..." "$module/plugin/..." | grep -v "^$module/test/"
+}
+
+# compile FLAG... PACKAGE... compiles tests without linking them. It is faster than go test, because it can turn the
+# garbage collector down. Tests must not inherit that, because some measure memory. go test then reports any error.
+compile() { GOGC=400 "$go" list -e -export -test "$@" >/dev/null; }
+
+packages() {
+	compile $(unit_packages)
+	go_test -p "$jobs" $(unit_packages)
+}
+
+# The checks of the source tree, in the root package, start no goroutine.
+race() {
+	export CGO_ENABLED=1
+	compile "${race_flags[@]}" $(unit_packages | grep -vxF "$module")
+	go_test "${race_flags[@]}" -p "$jobs" $(unit_packages | grep -vxF "$module")
+}
+
+# In the suites with processes, -count=1 turns the test cache off, because it does not notice a changed binary.
+smoke() { go_test -count=1 -run '^TestPayloadsSentToAFollowerAreDeliveredByteForByte$' ./test/e2e; }
+
+e2e() { go_test -count=1 -parallel 3 $(with_tests ./test/...); }
+
+# The tests that call systems.Only. Packages run one at a time, because several tests measure latency or memory.
+# TestSystemsTestsCanBeFound checks that every call is written in the form that this function looks for.
+systems() {
+	export PENSTOCK_SYSTEMS=1
+	local call='systems.Only(t)' status=0 dir names
+	for dir in $(grep -rlF --exclude-dir=connect --exclude-dir=bin --include='*_test.go' "$call" . | xargs dirname | sort -u); do
+		names=$(awk -F '[ (]' -v call="\t$call" '/^func / { name = $2 } index($0, call) == 1 { print name }' "$dir"/*_test.go | paste -sd '|')
+		[ -n "$names" ] || continue
+		case $dir in
+		./test/*) go_test -count=1 -parallel 3 -run "^($names)\$" "$dir" ;;
+		*) CGO_ENABLED=1 go_test "${race_flags[@]}" -count=1 -run "^($names)\$" "$dir" ;;
+		esac || status=1
+	done
+	# These try every damaged bit of a log. In all other suites they take a sample.
+	go_test -run 'TestEach.*OfALogIsClassified' ./wal || status=1
+	return $status
+}
+
+connect() { cd connect && PENSTOCK_SYSTEMS=1 go_test -count=1 -p 1 -parallel 3 $(with_tests ./...); }
+
+soak() {
+	go_test -count=1 -p 1 -timeout 2h ./fsm/... ./wal/... ./dlq ./emit ./jepsen/sim &&
+		go_test -count=1 -p 1 -parallel 1 -timeout 6h $(with_tests ./test/...)
+}
+
+failed=0
+for suite in "${suites[@]}"; do
+	("$suite") || failed=1
+done
+"${report[@]}" || failed=1
+exit $failed

@@ -1,0 +1,141 @@
+# Installs and builds the programs that tests, checks and benchmarks need. The Makefile includes this file.
+#
+# Debian's packages are installed system-wide, which needs root. Everything else goes to bin/, at a pinned version, and
+# needs Maven, npm and micromamba. A program that is there already costs no time.
+
+APT_INSTALL := tools/apt-install.sh
+INSTALL     := tools/servers/install.sh
+
+.PHONY: race-deps e2e-deps systems-deps all-deps connect-deps postgresql-deps receiver-deps client-deps plugin-deps
+.PHONY: console-deps queue-deps tools-deps openapi-deps chart-deps docker-deps jepsen-deps kubernetes-deps release-deps generate
+
+race-deps:
+	@command -v gcc >/dev/null || $(APT_INSTALL) gcc libc6-dev
+
+# The commands in the manual need curl and python3. The tests that fail or delay a real fsync need strace.
+e2e-deps:
+	@{ command -v curl && command -v python3; } >/dev/null || $(APT_INSTALL) curl python3
+	@command -v strace >/dev/null || $(APT_INSTALL) strace || echo "could not install strace: its tests will be left out"
+
+systems-deps: race-deps e2e-deps connect-deps receiver-deps client-deps plugin-deps console-deps queue-deps tools-deps \
+		openapi-deps chart-deps release-deps bin/promtool bin/prometheus bin/collector
+	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be left out"
+	@$(MAKE) -s docker-deps || echo "could not install Docker and Compose: their tests will be left out"
+
+# The programs of the tests that call systems.OnlyInAll. CONTRIBUTING.md lists them.
+all-deps: systems-deps bin/oapi-codegen
+	@$(APT_INSTALL) awscli python3-celery python3-pycurl php-cli php-xml php-curl php-symfony-amazon-sqs-messenger
+	@command -v javac >/dev/null || $(APT_INSTALL) default-jdk-headless
+	@$(INSTALL) awscli sqs-js sqs-java gocloud seaweedfs syslog-ng collectd
+
+connect-deps: postgresql-deps queue-deps bin/versitygw bin/duckdb bin/nats-server bin/kumo
+	@command -v kcat >/dev/null || $(APT_INSTALL) kcat
+	@$(INSTALL) kafka postgresql-15 postgresql-18 pgbouncer dynalite
+
+postgresql-deps:
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(APT_INSTALL) postgresql
+
+# The example receivers are tested against PostgreSQL.
+receiver-deps: postgresql-deps bin/node_modules
+	@$(APT_INSTALL) python3-psycopg2
+	@command -v node >/dev/null || $(APT_INSTALL) nodejs
+
+# The clients in Python and TypeScript are installed as a user would, and checked against their types.
+client-deps:
+	@$(APT_INSTALL) python3-venv
+	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
+	@$(INSTALL) typescript mypy
+
+# The example plugin in Python is tested directly, in an image, and under systemd.
+plugin-deps:
+	@$(APT_INSTALL) python3-grpcio python3-protobuf
+	@[ -x /usr/lib/systemd/systemd ] || $(APT_INSTALL) systemd
+
+# The console is tested in a real browser, also behind a proxy. The fonts are the first choices of its style sheet.
+console-deps:
+	@command -v chromium >/dev/null || $(APT_INSTALL) chromium
+	@$(APT_INSTALL) fonts-inter fonts-jetbrains-mono
+	@$(INSTALL) axe-core nginx
+
+# One SQS client for each dialect: Debian's boto3 speaks Query, and the pinned one JSON.
+queue-deps:
+	@$(APT_INSTALL) python3-venv python3-boto3
+	@$(INSTALL) boto3
+
+# Programs of docs/guides/tools.md.
+tools-deps:
+	@$(INSTALL) alertmanager tinyproxy
+
+# A generator of clients, a program that makes requests from the OpenAPI document, and the offsets table for those.
+openapi-deps:
+	@$(APT_INSTALL) iproute2 python3-venv
+	@$(INSTALL) schemathesis openapi-python-client dynalite
+
+chart-deps: bin/strict
+	@$(INSTALL) helm
+
+# The tests start an engine of their own if none runs.
+docker-deps:
+	@command -v dockerd >/dev/null || docker version >/dev/null 2>&1 || $(APT_INSTALL) docker.io
+	@docker compose version >/dev/null 2>&1 || command -v docker-compose >/dev/null || $(APT_INSTALL) docker-compose
+
+jepsen-deps: bin/versitygw
+	@$(APT_INSTALL) iproute2 util-linux iptables e2fsprogs xfsprogs strace
+
+# KUBERNETES is 1.34 or 1.30.
+KUBERNETES ?= 1.34
+kubernetes-deps: race-deps
+	@{ command -v containerd && command -v runc; } >/dev/null || $(APT_INSTALL) containerd runc
+	@$(APT_INSTALL) containernetworking-plugins iptables iproute2 jq e2fsprogs procps curl openssl
+	@$(INSTALL) kubernetes-$(KUBERNETES)
+
+release-deps:
+	@{ command -v rpmbuild && command -v jq && [ -r $(CA_CERTIFICATES) ]; } >/dev/null || $(APT_INSTALL) rpm jq ca-certificates
+
+generate: ## the Go and Python code of plugin/proto
+	@command -v protoc >/dev/null || $(APT_INSTALL) protobuf-compiler
+	plugin/generate.sh
+
+bin/staticcheck:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install honnef.co/go/tools/cmd/staticcheck@v0.8.2
+
+# An S3 server that honours conditional writes under concurrency.
+bin/versitygw:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
+
+bin/nats-server:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/nats-io/nats-server/v2@v2.15.3
+
+bin/oapi-codegen:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen@v2.9.0
+
+# Emulates SQS.
+bin/kumo:
+	$(COMPILE) -C tools/kumo build -o $(CURDIR)/$@ .
+
+# Reads Parquet in tests. DuckDB comes as a compiled library in a Go module.
+bin/duckdb:
+	@command -v g++ >/dev/null || $(APT_INSTALL) g++
+	CGO_ENABLED=1 $(COMPILE) -C tools/duckdb build -ldflags=-s -o $(CURDIR)/$@ .
+
+# An OpenTelemetry Collector with one receiver and one exporter. Its own packages are built without optimization. Keep
+# the others at the versions of go.mod, so that they are compiled already.
+bin/collector: tools/collector/go.sum tools/collector/main.go
+	$(COMPILE) -C tools/collector build -buildvcs=false -ldflags='-s -w' -o $(CURDIR)/$@ \
+		$(foreach own,go.opentelemetry.io/collector go.opentelemetry.io/contrib gonum.org,-gcflags='$(own)/...=-N -l -dwarf=false') .
+
+# Decodes manifests strictly. Kubernetes' packages are built without optimization, which is much faster.
+bin/strict: tools/kubernetes/go.sum tools/kubernetes/strict/main.go
+	$(COMPILE) -C tools/kubernetes build -buildvcs=false -ldflags='-s -w' -o $(CURDIR)/$@ \
+		$(foreach own,k8s.io sigs.k8s.io,-gcflags='$(own)/...=-N -l -dwarf=false') ./strict
+
+# Unpacks Prometheus and promtool from Debian's package, without installing the service.
+bin/promtool bin/prometheus &:
+	@mkdir -p bin/deb && cd bin/deb && apt-get update -q >/dev/null && apt-get download -q prometheus >/dev/null 2>&1 && \
+		dpkg -x prometheus_*.deb . && mv usr/bin/promtool usr/bin/prometheus .. && cd .. && rm -rf deb
+
+# Node's driver for PostgreSQL is only unpacked, because its package cannot be installed next to a Node from another source.
+bin/node_modules:
+	@mkdir -p $@.deb && cd $@.deb && apt-get update -q >/dev/null && apt-get download -q node-pg node-split2 node-xtend && \
+		for package in *.deb; do dpkg -x $$package . || exit; done
+	@mv $@.deb/usr/share/nodejs $@ && rm -rf $@.deb
