@@ -29,7 +29,7 @@ type counts struct{ waiting, loaded, reloading, remembered, limited, givingUp, r
 
 func (r *runner) counts() counts {
 	return counts{
-		r.waiting, r.memory.loaded, r.memory.reloading, r.memory.remembered, r.limited, r.givingUp, r.sched.retriesInFlight, r.outbox.awaited, r.spill.count,
+		r.waiting, r.memory.loaded, r.memory.reloading, r.memory.remembered, r.push().limited, r.push().givingUp, r.slots.retries, r.outbox.awaited, r.spill.count,
 	}
 }
 
@@ -111,7 +111,7 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.look(func(r *runner) {
 				assert.Zero(t, r.counts(), "seed %d", seed)
-				assert.Zero(t, r.sched.inFlight+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.holds)+len(r.spill.byKey), "seed %d", seed)
+				assert.Zero(t, r.slots.used+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.push().holds)+len(r.spill.byKey), "seed %d", seed)
 			})
 			noError(t, stop)
 		})
@@ -127,7 +127,7 @@ func (r *runner) checkBounds(t *testing.T, seed int) {
 	got, all := r.counts(), r.admitted.all()
 	assert.Equal(t, r.recount(), got, "seed %d", seed)
 	assert.LessOrEqual(t, got.loaded+got.reloading, r.cfg.MemoryBytes+2*weight(make([]Delivery, 4)), "seed %d", seed)
-	assert.LessOrEqual(t, r.sched.inFlight, r.sched.slots, "seed %d", seed)
+	assert.LessOrEqual(t, r.slots.used, r.slots.size, "seed %d", seed)
 	assert.True(t, slices.IsSortedFunc(all, func(a, b *batchState) int { return int(a.first) - int(b.first) }), "seed %d", seed)
 	assert.False(t, slices.ContainsFunc(all, func(bs *batchState) bool { return len(bs.history) > historyKept }), "seed %d", seed)
 }

@@ -17,9 +17,9 @@ func (r *runner) startReads(now time.Time) {
 	}
 }
 
-// wantsMore reports whether the starter needs another batch, and the memory has room for it.
+// wantsMore reports whether the mode needs another batch, and the memory has room for it.
 func (r *runner) wantsMore() bool {
-	return !r.memory.full() && (!r.letters.blocks() && r.starter.wantsMore() || r.starter.mustRead()) && r.hasRoom()
+	return !r.memory.full() && (!r.letters.blocks() && r.mode.wantsMore() || r.mode.mustRead()) && r.hasRoom()
 }
 
 // readMore reads the next batch if there is room for it.
@@ -55,7 +55,7 @@ func (r *runner) oldest(seq uint64) uint64 {
 	if r.admitted.len() > 0 {
 		seq = min(seq, r.admitted.front().first)
 	}
-	if len(r.delays.heap) > 0 {
+	if r.delays.len() > 0 {
 		seq = min(seq, r.delays.oldest.seq)
 	}
 	if r.spill.count == 0 { // even an empty map is slow to iterate
@@ -92,7 +92,53 @@ func (r *runner) onRead() {
 	}
 }
 
-// admit starts tracking a batch. Poison and the events of other emitters are resolved at once. The starter gets the rest.
+// tryDelay reports whether it has put b into the delays.
+func (r *runner) tryDelay(b *Batch) bool {
+	d := &b.Deliveries[0]
+	if b.Prior.Attempts > 0 || unsendable(d) {
+		return false
+	}
+	delay, ok := r.mode.delayOf(b)
+	if !ok {
+		return false
+	}
+	due := d.Accepted + int64(delay)
+	// A caller that waits for a read must pass as many delayed events as the earlier Run, even if they are due by now.
+	keep := r.cfg.Order != spec.OrderNone && r.delays.len() > 0 || r.mode.mustRead()
+	if !keep && (delay == 0 || due <= r.cfg.Now().UnixNano()) {
+		return false
+	}
+	r.delays.add(delayed{due: due, accepted: d.Accepted, seq: d.Seq, key: d.OrderKey, position: d.Position, bytes: weight(b.Deliveries)})
+	return true
+}
+
+// nextDelay returns the time until the next delayed event can be admitted. ok is false if time alone does not help. The
+// first ownRoom events need no room, because the delays may have taken all of it.
+func (r *runner) nextDelay() (wait time.Duration, ok bool) {
+	if r.delays.len() == 0 || r.stop.stopping || !r.mode.wantsMore() || r.waiting >= ownRoom && !r.hasRoom() {
+		return 0, false
+	}
+	next := r.delays.next()
+	return time.Duration(next.due - r.cfg.Now().UnixNano()), r.spill.count < spillBatches || r.spill.byKey[next.key] == nil
+}
+
+// admitDelayed admits the events whose delay has ended, without their payload.
+func (r *runner) admitDelayed() {
+	for wait, ok := r.nextDelay(); ok && wait <= 0; wait, ok = r.nextDelay() {
+		d := r.delays.pop()
+		b := Batch{First: d.seq, Last: d.seq, Deliveries: []Delivery{{Seq: d.seq, Position: d.position, Accepted: d.accepted, OrderKey: d.key}}}
+		if r.trySpill(&b) {
+			continue
+		}
+		bs := r.track(&b, b.Deliveries)
+		bs.due = time.Now().Add(wait)
+		r.mode.enter(bs, Prior{})
+		r.memory.unload(bs)
+		bs.bytes = d.bytes
+	}
+}
+
+// admit starts tracking a batch. Poison and the events of other emitters are resolved at once. The mode gets the rest.
 func (r *runner) admit(b Batch) {
 	good, unsendable := split(b.Deliveries)
 	for _, alike := range byReason(unsendable) {
@@ -106,7 +152,7 @@ func (r *runner) admit(b Batch) {
 	if len(good) == 0 {
 		return
 	}
-	r.starter.enter(r.track(&b, good), b.Prior)
+	r.mode.enter(r.track(&b, good), b.Prior)
 }
 
 func (r *runner) track(b *Batch, deliveries []Delivery) *batchState {
@@ -130,7 +176,7 @@ func (r *runner) finish(bs *batchState) {
 	bs.done = true
 	r.waiting--
 	bs.answer(ReplayDelivered, "")
-	r.starter.forget(bs)
+	r.mode.forget(bs)
 	r.memory.unload(bs)
 	r.memory.forget(bs)
 	r.leaveLanes(bs)
@@ -149,17 +195,15 @@ func (r *runner) leaveLanes(bs *batchState) {
 	now := time.Now()
 	delete(r.stuck, bs)
 	for _, free := range r.lanes.leave(bs) {
-		if !r.takeEarly(free, now) {
-			r.sched.add(free, now)
-		}
+		r.mode.unblock(free, now)
 	}
 }
 
 // exceedsMemory reports whether bs needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume. Retries leave a quarter of the memory to new events.
 func (r *runner) exceedsMemory(bs *batchState) bool {
-	need, others := bs.bytes, r.sched.inFlight+r.letters.unwritten()
-	if bs.attempts > 0 && r.sched.retriesInFlight > 0 {
+	need, others := bs.bytes, r.slots.used+r.letters.unwritten()
+	if bs.attempts > 0 && r.slots.retries > 0 {
 		need += r.memory.limit / 4
 	}
 	return bs.deliveries == nil && others > 0 && !r.memory.fits(need)

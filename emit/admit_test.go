@@ -37,7 +37,7 @@ func (r *runner) readAhead() (reads int) {
 func TestAnEmitterReadsAheadOnlyAsFarAsItCanUse(t *testing.T) {
 	total := func(r *runner) { r.cfg.Order, r.lanes.order = spec.OrderTotal, spec.OrderTotal }
 	search := func(r *runner) {
-		r.sched.oldestFailed, r.cfg.MaxWaiting, r.cfg.Emitter.Batch.Events = burstFailures, 70, 1
+		r.push().sched.oldestFailed, r.cfg.MaxWaiting, r.cfg.Emitter.Batch.Events = burstFailures, 70, 1
 	}
 	joins := func(r *runner) { r.deps.Target = NewTarget(r.cfg, joiner{}, r.deps.Lease, nil) }
 	for name, c := range map[string]struct {
@@ -45,7 +45,7 @@ func TestAnEmitterReadsAheadOnlyAsFarAsItCanUse(t *testing.T) {
 		reads, loaded int
 	}{
 		"few slots":                 {func(*runner) {}, 32, 32},
-		"many slots":                {func(r *runner) { r.sched.slots = 20 }, 40, 40},
+		"many slots":                {func(r *runner) { r.slots.size = 20 }, 40, 40},
 		"little memory":             {func(r *runner) { r.memory.limit = 10_000 }, 10, 10},
 		"a small window":            {func(r *runner) { r.cfg.Window = func() uint64 { return 5 } }, 5, 5},
 		"few may wait":              {func(r *runner) { r.cfg.MaxWaiting = 7 }, 7, 7},
@@ -116,7 +116,7 @@ func TestAReloadWaitsForMemoryThatOthersWillFreeAndRetriesLeaveAQuarter(t *testi
 	} {
 		r := newHarness(t).idleRunner(config())
 		r.memory = memory{limit: 1000, loaded: 200, reloading: 100}
-		r.sched.inFlight, r.sched.retriesInFlight, r.letters.queued = c.inFlight, c.retries, make([]unwrittenLetter, c.letters)
+		r.slots.used, r.slots.retries, r.letters.queued = c.inFlight, c.retries, make([]unwrittenLetter, c.letters)
 		for _, bytes := range []int{450, 451, 700, 701, 2000} {
 			require.Equal(t, bytes > c.largest, r.exceedsMemory(&batchState{attempts: c.attempts, bytes: bytes}), "%s, %d bytes", name, bytes)
 			require.False(t, r.exceedsMemory(&batchState{attempts: c.attempts, bytes: bytes, deliveries: []Delivery{{}}}))

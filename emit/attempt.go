@@ -5,7 +5,6 @@ import (
 
 	"penstock/emit/target"
 	"penstock/internal/delivery"
-	"penstock/internal/spec"
 )
 
 // attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
@@ -23,66 +22,59 @@ type attemptDone struct {
 // throttlePoll is the polling interval when it is unknown when the throttle will admit an attempt.
 const throttlePoll = 50 * time.Millisecond
 
-func (r *runner) atMostOnce() bool { return r.cfg.Semantics == spec.AtMostOnce }
-
-// mayStart reports whether the runner may start new attempts.
-func (r *runner) mayStart() bool {
-	return !r.leaseLost && !r.stop.stopping && !r.letters.blocks()
-}
-
 // startAttempts fills the free slots.
-func (r *runner) startAttempts(now time.Time) {
-	r.wakeAt = time.Time{}
-	r.startRequested(now)
-	r.giveUpSpent(now)
-	for r.mayStart() && r.sched.ready() {
-		bs := r.admitNext(now)
+func (p *push) startAttempts(now time.Time) {
+	p.wakeAt = time.Time{}
+	p.startRequested(now)
+	p.giveUpSpent(now)
+	for p.run.mayStart() && p.sched.ready() {
+		bs := p.admitNext(now)
 		if bs == nil {
 			return
 		}
-		if j := r.joinTo(bs); j != nil {
-			r.launchJoin(j)
+		if j := p.joinTo(bs); j != nil {
+			p.launchJoin(j)
 			continue
 		}
-		if r.atMostOnce() && !bs.announced {
+		if p.cfg.atMostOnce() && !bs.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
-			r.outbox.note(bs, delivery.Attempted, bs.newOutcome(r.cfg.Now()))
+			p.run.outbox.note(bs, delivery.Attempted, bs.newOutcome(p.cfg.Now()))
 			continue
 		}
-		r.launch(bs, "")
+		p.launch(bs, "")
 	}
 }
 
 // admitNext takes the next batch that the throttle admits. If there is none, it returns nil and sets
 // wakeAt. It tries both queues, because the throttle may stop only one of them.
-func (r *runner) admitNext(now time.Time) *batchState {
-	r.deferHeld(now)
-	turn := r.sched.next()
+func (p *push) admitNext(now time.Time) *batchState {
+	p.deferHeld(now)
+	turn := p.sched.next()
 	for _, retry := range [...]bool{turn, !turn} {
-		if !r.sched.offers(retry) || r.exceedsMemory(r.sched.front(retry)) {
+		if !p.sched.offers(retry) || p.run.exceedsMemory(p.sched.front(retry)) {
 			continue
 		}
-		permit, again := r.deps.Target.Admit(now, r.request(r.sched.front(retry), retry))
+		permit, again := p.run.deps.Target.Admit(now, p.request(p.sched.front(retry), retry))
 		if permit.Granted() {
-			bs := r.sched.pick(retry)
+			bs := p.sched.pick(retry)
 			bs.permit = permit
 			return bs
 		}
 		if again.IsZero() {
 			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
 		}
-		if r.wakeAt.IsZero() || again.Before(r.wakeAt) {
-			r.wakeAt = again
+		if p.wakeAt.IsZero() || again.Before(p.wakeAt) {
+			p.wakeAt = again
 		}
 	}
 	return nil
 }
 
-func (r *runner) request(bs *batchState, retry bool) target.Request {
+func (p *push) request(bs *batchState, retry bool) target.Request {
 	q := target.Request{Kind: target.First, Key: bs.key, Limited: bs.limited}
 	if retry {
 		q.Kind = target.Retry
-	} else if r.atMostOnce() {
+	} else if p.cfg.atMostOnce() {
 		q.Kind = target.Only
 	}
 	return q
@@ -90,162 +82,166 @@ func (r *runner) request(bs *batchState, retry bool) target.Request {
 
 // launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
 // a slot, and a permit to be sent. The goroutine reads only the fields of bs that cannot change until it reports.
-func (r *runner) launch(bs *batchState, cause string) {
+func (p *push) launch(bs *batchState, cause string) {
 	deliveries, prior := bs.deliveries, Prior{Attempts: bs.attempts}
-	r.memory.reserve(bs)
-	r.attempts.Go(func() {
+	p.run.memory.reserve(bs)
+	p.run.background(func() func() {
 		d := attemptDone{bs: bs, deliveries: deliveries, cause: cause}
 		if d.deliveries == nil {
-			d.deliveries, d.gone, d.err = r.reader.reload(r.attemptCtx, bs.first)
+			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, bs.first)
 		}
 		if d.err == nil && !d.gone && cause == "" {
-			d.sent = bs.permit.Send(r.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries, Prior: prior})
+			d.sent = bs.permit.Send(p.run.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries, Prior: prior})
 		}
-		r.results <- d
+		return func() { p.onAttempt(d) }
 	})
 }
 
 // onAttempt frees the slot and acts on the result. The permit ends here and not in the goroutine, so that no
 // attempt can take the slot before a rate-limited key is held.
-func (r *runner) onAttempt(d attemptDone) {
+func (p *push) onAttempt(d attemptDone) {
 	bs, now := d.bs, time.Now()
-	r.memory.unreserve(bs)
+	p.run.memory.unreserve(bs)
 	if d.cause == "" {
 		if bs.permit.End(now, d.sent); bs.operator != nil {
-			r.onRequested(&d)
+			p.onRequested(&d)
 		}
 	}
 	if d.sent.Fate == target.Answered {
-		r.sched.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
+		p.sched.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
 	}
-	r.sched.release(bs)
+	p.sched.release(bs)
 	if d.sent.OK || d.sent.Failures != nil {
-		r.joinLimit = min(2*r.joinLimit, max(1, r.cfg.Emitter.Batch.Events))
+		p.joinLimit = min(2*p.joinLimit, max(1, p.cfg.Emitter.Batch.Events))
 	}
 	if d.sent.OK && bs.attempts > 0 {
-		r.hurryRest(now)
+		p.hurryRest(now)
 	}
 	switch {
 	case d.join != nil:
-		r.onJoin(d.join, &d, now)
+		p.onJoin(d.join, &d, now)
 	case d.gone:
-		r.finish(bs)
+		p.run.finish(bs)
 	case d.err != nil || d.sent.Fate == target.NotMade:
 		bs.due = now.Add(time.Second)
-		r.putBack(bs, now)
+		p.putBack(bs, now)
 	case d.cause != "":
-		r.memory.load(bs, d.deliveries)
-		r.onBacklog(bs, d.cause)
+		p.run.memory.load(bs, d.deliveries)
+		p.onBacklog(bs, d.cause)
 	case d.sent.Fate == target.Withheld:
-		if r.deps.Lease.Valid() { // the epoch has ended, so nothing else keeps the loop from spinning
+		if p.run.deps.Lease.Valid() { // the epoch has ended, so nothing else keeps the loop from spinning
 			bs.due = now.Add(leasePoll)
 		}
-		r.putBack(bs, now)
+		p.putBack(bs, now)
 	default:
-		r.memory.load(bs, d.deliveries)
-		r.onSent(bs, &d.sent, now)
+		p.run.memory.load(bs, d.deliveries)
+		p.onSent(bs, &d.sent, now)
 	}
 }
 
 // putBack returns bs to the schedule, because it was neither sent nor given up.
-func (r *runner) putBack(bs *batchState, now time.Time) {
+func (p *push) putBack(bs *batchState, now time.Time) {
 	if bs.backlog {
 		bs.backlog = false
-		r.givingUp--
+		p.givingUp--
 	}
-	r.sched.add(bs, now)
+	p.sched.add(bs, now)
 }
 
 // onSent acts on an attempt that may have reached the destination.
-func (r *runner) onSent(bs *batchState, sent *target.Sent, now time.Time) {
+func (p *push) onSent(bs *batchState, sent *target.Sent, now time.Time) {
 	switch cutOff := sent.Fate == target.CutOff; {
 	case sent.OK:
-		r.onDelivered(bs)
-	case cutOff && !r.atMostOnce():
+		p.onDelivered(bs)
+	case cutOff && !p.cfg.atMostOnce():
 		// This does not count as an attempt. The delivery stays pending for the next Run.
-		r.sched.add(bs, now)
+		p.sched.add(bs, now)
 	case sent.Failures != nil:
-		r.divide(bs, sent.Result)
+		p.divide(bs, sent.Result)
 	case cutOff:
-		r.onFailed(bs, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
+		p.onFailed(bs, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
 	default:
-		r.onFailed(bs, sent.Result)
+		p.onFailed(bs, sent.Result)
 	}
 }
 
-func (r *runner) onDelivered(bs *batchState) {
+func (p *push) onDelivered(bs *batchState) {
 	bs.attempts++
 	bs.unreported++
-	r.failures.succeeded()
-	out := bs.newOutcome(r.cfg.Now())
-	r.resolve(bs, delivery.Delivered, out)
-	r.leaveLanes(bs)
+	p.failures.succeeded()
+	out := bs.newOutcome(p.cfg.Now())
+	p.run.resolve(bs, delivery.Delivered, out)
+	p.run.leaveLanes(bs)
 }
 
 const causePoison = "the event cannot be encoded for this destination"
 
-func (r *runner) onFailed(bs *batchState, res Result) {
+func (p *push) onFailed(bs *batchState, res Result) {
 	res.Reason = oneLine(res.Reason)
-	r.failures.failed(&res)
+	p.failures.failed(&res)
 
 	bs.attempts++
 	bs.unreported++
-	bs.failedHere, r.anyFailed = true, true
-	out := bs.newOutcome(r.cfg.Now())
+	bs.failedHere, p.anyFailed = true, true
+	out := bs.newOutcome(p.cfg.Now())
 	out.Class, out.Status, out.Reason = res.Class, res.Status, res.Reason
 	bs.lastFailed = out.At
 	if bs.firstFailed.IsZero() {
 		bs.firstFailed = out.At
 	}
-	r.memory.remember(bs, out, res.Body)
-	r.noteAnswer(bs, time.Now(), res.Status, res.RetryAfter)
+	p.run.memory.remember(bs, out, res.Body)
+	p.noteAnswer(bs, time.Now(), res.Status, res.RetryAfter)
 
-	if r.atMostOnce() {
-		r.resolve(bs, delivery.Lost, out)
+	if p.cfg.atMostOnce() {
+		p.run.resolve(bs, delivery.Lost, out)
 		return
 	}
-	if r.cfg.Resolved != nil && r.cfg.Resolved(bs.first, bs.last) { // by a discard, or by a late outcome of the previous Run
+	if p.cfg.Resolved != nil && p.cfg.Resolved(bs.first, bs.last) { // by a discard, or by a late outcome of the previous Run
 		bs.answer(ReplayResolved, "")
-		r.finish(bs)
+		p.run.finish(bs)
 		return
 	}
 	if res.Class == delivery.ClassPoison {
-		r.letters.add(bs, delivery.Poison, res.Class, causePoison, out)
+		p.run.letters.add(bs, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
-	cause := r.spent(bs, res.Class)
-	if cause == "" || r.parks(bs) {
+	cause := p.spent(bs, res.Class)
+	if cause == "" || p.run.parks(bs) {
 		out.RetryAfter = res.RetryAfter
-		r.retryLater(bs, out)
+		p.retryLater(bs, out)
 		return
 	}
-	r.letters.add(bs, delivery.Dead, res.Class, cause, out)
+	p.run.letters.add(bs, delivery.Dead, res.Class, cause, out)
 }
 
 // spent returns the reason to give up on bs, or "" to keep retrying. It requires a failure in this Run:
 // failures under earlier owners are not enough.
-func (r *runner) spent(bs *batchState, class delivery.Class) string {
+func (p *push) spent(bs *batchState, class delivery.Class) string {
 	if !bs.failedHere {
 		return ""
 	}
-	return Spent(r.cfg.Emitter.Retry, bs.tried(class))
-}
-
-// parks reports whether bs blocks its lanes instead of becoming a dead letter. Poison is never parked,
-// because waiting cannot help it.
-func (r *runner) parks(bs *batchState) bool {
-	return bs.keys != nil && r.cfg.OnKeyFailure == "park"
+	return Spent(p.cfg.Emitter.Retry, bs.tried(class))
 }
 
 // retryLater reports the failed attempt, and sets the time of the next one.
-func (r *runner) retryLater(bs *batchState, out Outcome) {
-	next := r.plan(bs, out.Class, out.RetryAfter)
-	if r.stuck[bs] {
+func (p *push) retryLater(bs *batchState, out Outcome) {
+	next := p.plan(bs, out.Class, out.RetryAfter)
+	if p.run.stuck[bs] {
 		out.Head, out.Parked = bs.deliveries[0].Position, next.Parked
 	}
-	r.outbox.note(bs, delivery.Failed, out)
+	p.run.outbox.note(bs, delivery.Failed, out)
 	now := time.Now()
 	bs.due = now.Add(next.At.Sub(bs.lastFailed))
-	r.sched.add(bs, now)
-	r.memory.shed(bs)
+	p.sched.add(bs, now)
+	p.run.memory.shed(bs)
+}
+
+// plan returns the next attempt at bs, which has failed and is in its lanes, and notes whether bs is stuck.
+func (p *push) plan(bs *batchState, class delivery.Class, asked time.Duration) NextAttempt {
+	next := Next(p.cfg.Emitter.Retry, bs.seed, bs.tried(class), p.run.parks(bs), asked)
+	if bs.keys != nil {
+		p.run.stuck[bs] = true
+	}
+	bs.parked = next.Parked
+	return next
 }

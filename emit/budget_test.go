@@ -93,8 +93,8 @@ func TestAnOperatorsRetryNeitherOvertakesNorDoublesAnAttempt(t *testing.T) {
 		r.retryNow(1, answer)
 		require.Equal(t, ReplayInProgress, (<-answer).State)
 		r.stop.stopping = true
-		r.startRequested(time.Now())
-		require.Equal(t, []int{1, 0}, []int{r.requested.len(), r.sched.inFlight}, "a stopping emitter starts nothing")
+		r.push().startRequested(time.Now())
+		require.Equal(t, []int{1, 0}, []int{r.push().requested.len(), r.slots.used}, "a stopping emitter starts nothing")
 	})
 }
 

@@ -159,3 +159,5 @@ func (d Deps) validate() error {
 	}
 	return nil
 }
+
+func (c *Config) atMostOnce() bool { return c.Semantics == spec.AtMostOnce }

@@ -20,7 +20,7 @@
 //
 // # Queues
 //
-// An emitter of the kind queue replaces step 2: workers call [Control.Receive] and [Control.Settle]. starter.go has the
+// An emitter of the kind queue replaces step 2: workers call [Control.Receive] and [Control.Settle]. mode.go has the
 // seam, and pull.go the story.
 //
 // # Guarantees

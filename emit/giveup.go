@@ -8,22 +8,6 @@ import (
 	"penstock/internal/delivery"
 )
 
-// onWritten queues the outcomes of dead letters that are on disk (I8).
-func (r *runner) onWritten(err error) {
-	letters, wasHeld := r.letters.take(), r.letters.held
-	if err != nil {
-		r.letters.failed(r.takeBackBacklog(letters), err)
-	} else {
-		r.letters.succeeded()
-		for _, l := range letters {
-			r.resolve(l.bs, l.kind, l.outcome)
-		}
-	}
-	if r.letters.held != wasHeld {
-		r.lagAt = time.Time{} // refresh the gauge now
-	}
-}
-
 // causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
 const causeBacklog = "the backlog exceeds retention.max_unresolved or fills the log, the destination fails, and on_unresolved is dead_letter"
 
@@ -37,61 +21,63 @@ const backlogAhead = 64
 // this Run has seen the destination fail. They need no failed attempt of their own, because most get none
 // during an outage. While the destination works, it gives up only deliveries that keep failing, so that they do
 // not get the channel's producers refused. Attempts in flight are not affected.
-func (r *runner) giveUpBacklog(now time.Time) {
-	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || now.Before(r.backlogAt) {
+func (p *push) giveUpBacklog(now time.Time) {
+	if p.cfg.Overfull == nil || !p.anyFailed || p.cfg.atMostOnce() || now.Before(p.backlogAt) {
 		return
 	}
-	healthy := r.deps.Target.Status().Healthy(now)
-	if healthy && len(r.sched.waiting) == 0 {
+	healthy := p.run.deps.Target.Status().Healthy(now)
+	if healthy && len(p.sched.waiting) == 0 {
 		return
 	}
-	for r.mayGiveUp() && r.cfg.Overfull() {
-		bs := r.sched.takeOldest(func(bs *batchState) bool { return !r.exceedsMemory(bs) && (!healthy || bs.attempts >= keepsFailing) })
+	for p.mayGiveUp() && p.cfg.Overfull() {
+		bs := p.sched.takeOldest(func(bs *batchState) bool {
+			return !p.run.exceedsMemory(bs) && (!healthy || bs.attempts >= keepsFailing)
+		})
 		if bs == nil {
 			return
 		}
-		r.startGivingUp(bs, causeBacklog)
+		p.startGivingUp(bs, causeBacklog)
 	}
 }
 
 // backlogPause is how long no backlog is given up after the volume has refused its dead letters.
 const backlogPause = 5 * time.Second
 
-// takeBackBacklog returns unwritten backlog letters to the schedule, and returns the other letters. Those deliveries
+// writeFailed returns unwritten backlog letters to the schedule, and returns the other letters. Those deliveries
 // still have retries. Holding the emitter for them would keep it from noticing that its destination is back.
-func (r *runner) takeBackBacklog(letters []unwrittenLetter) (others []unwrittenLetter) {
+func (p *push) writeFailed(letters []unwrittenLetter) (others []unwrittenLetter) {
 	now := time.Now()
-	r.backlogAt = now.Add(backlogPause)
+	p.backlogAt = now.Add(backlogPause)
 	for _, l := range letters {
 		if l.cause != causeBacklog {
 			others = append(others, l)
 			continue
 		}
-		r.memory.shed(l.bs)
-		r.putBack(l.bs, now)
+		p.run.memory.shed(l.bs)
+		p.putBack(l.bs, now)
 	}
 	return others
 }
 
 // mayGiveUp reports whether another batch may be given up without an attempt now.
-func (r *runner) mayGiveUp() bool {
-	return r.mayStart() && r.givingUp < backlogAhead && r.sched.inFlight < r.sched.slots
+func (p *push) mayGiveUp() bool {
+	return p.run.mayStart() && p.givingUp < backlogAhead && p.run.slots.anyFree()
 }
 
 // startGivingUp loads the payload of bs in order to write its dead letters. bs must hold a slot.
-func (r *runner) startGivingUp(bs *batchState, cause string) {
+func (p *push) startGivingUp(bs *batchState, cause string) {
 	bs.backlog = true
-	r.givingUp++
-	r.launch(bs, cause)
+	p.givingUp++
+	p.launch(bs, cause)
 }
 
 // onBacklog gives up on bs once its payload is loaded.
-func (r *runner) onBacklog(bs *batchState, cause string) {
-	out := bs.newOutcome(r.cfg.Now())
+func (p *push) onBacklog(bs *batchState, cause string) {
+	out := bs.newOutcome(p.cfg.Now())
 	if n := len(bs.history); n > 0 {
 		out.Status, out.Reason = bs.history[n-1].Status, bs.history[n-1].Reason
 	}
-	r.letters.add(bs, delivery.Dead, delivery.ClassTransient, cause, out)
+	p.run.letters.add(bs, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
 // takeOldest assigns a slot to roughly the oldest waiting batch, if take accepts it. Retries come first,
@@ -107,7 +93,7 @@ func (s *schedule) takeOldest(take func(*batchState) bool) (bs *batchState) {
 	default:
 		return nil
 	}
-	s.inFlight++
+	s.slots.used++
 	bs.retry = false
 	return bs
 }
@@ -130,45 +116,45 @@ const outageMarks = 16
 // expires one TTL after its first failure, provided that it has failed in this Run. It also expires after
 // waiting behind the open breaker for a whole TTL, because the failed probes stand in for its own attempts.
 // max_attempts counts only real attempts.
-func (r *runner) giveUpSpent(now time.Time) {
-	ttl := time.Duration(r.cfg.Emitter.Retry.TTL)
-	status := r.deps.Target.Status()
-	if !status.Open || ttl <= 0 || !r.anyFailed || r.atMostOnce() {
-		r.outage.marks = nil
+func (p *push) giveUpSpent(now time.Time) {
+	ttl := time.Duration(p.cfg.Emitter.Retry.TTL)
+	status := p.run.deps.Target.Status()
+	if !status.Open || ttl <= 0 || !p.anyFailed || p.cfg.atMostOnce() {
+		p.outage.marks = nil
 		return
 	}
-	r.markOutage(now, ttl)
-	outlived := func(bs *batchState) bool { return r.outlived(bs, status.OpenSince, now, ttl) }
-	if !now.Before(r.outage.sortAt) { // retries do not wait in the order of their age
-		r.outage.sortAt = now.Add(max(visitEvery(r.sched.again.len()), ttl/(outageMarks*outageMarks)))
-		r.sched.again.moveToFront(outlived)
+	p.markOutage(now, ttl)
+	outlived := func(bs *batchState) bool { return p.outlived(bs, status.OpenSince, now, ttl) }
+	if !now.Before(p.outage.sortAt) { // retries do not wait in the order of their age
+		p.outage.sortAt = now.Add(max(visitEvery(p.sched.again.len()), ttl/(outageMarks*outageMarks)))
+		p.sched.again.moveToFront(outlived)
 	}
-	for r.mayGiveUp() {
-		bs := r.sched.takeFront(outlived)
+	for p.mayGiveUp() {
+		bs := p.sched.takeFront(outlived)
 		if bs == nil {
 			return
 		}
-		r.startGivingUp(bs, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, bs.attempts))
+		p.startGivingUp(bs, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, bs.attempts))
 	}
 }
 
-func (r *runner) outlived(bs *batchState, since, now time.Time, ttl time.Duration) bool {
-	if r.parks(bs) || r.exceedsMemory(bs) {
+func (p *push) outlived(bs *batchState, since, now time.Time, ttl time.Duration) bool {
+	if p.run.parks(bs) || p.run.exceedsMemory(bs) {
 		return false
 	}
-	own := bs.failedHere && r.cfg.Now().Sub(bs.firstFailed)-bs.paused >= ttl
-	return own || (now.Sub(since) >= ttl && bs.last <= r.outage.tipAt(now.Add(-ttl)))
+	own := bs.failedHere && p.cfg.Now().Sub(bs.firstFailed)-bs.paused >= ttl
+	return own || (now.Sub(since) >= ttl && bs.last <= p.outage.tipAt(now.Add(-ttl)))
 }
 
 // markOutage takes a sample. Everything before the oldest admitted batch is resolved, so adding the
 // pending count gives a lower bound for the end of the backlog.
-func (r *runner) markOutage(now time.Time, ttl time.Duration) {
-	o := &r.outage
+func (p *push) markOutage(now time.Time, ttl time.Duration) {
+	o := &p.outage
 	n := len(o.marks)
-	if r.cfg.Pending == nil || r.admitted.len() == 0 || (n > 0 && now.Sub(o.marks[n-1].at) < ttl/outageMarks) {
+	if p.cfg.Pending == nil || p.run.admitted.len() == 0 || (n > 0 && now.Sub(o.marks[n-1].at) < ttl/outageMarks) {
 		return
 	}
-	tip := r.oldest(r.reader.after) - 1 + r.cfg.Pending()
+	tip := p.run.oldest(p.run.reader.after) - 1 + p.cfg.Pending()
 	if n > 0 {
 		tip = max(tip, o.marks[n-1].tip)
 	}
@@ -194,7 +180,7 @@ func (s *schedule) takeFront(take func(*batchState) bool) *batchState {
 	for _, q := range [...]*fifo[*batchState]{&s.again, &s.first} {
 		if q.len() > 0 && take(q.front()) {
 			bs := q.pop()
-			s.inFlight++
+			s.slots.used++
 			bs.retry = false
 			return bs
 		}

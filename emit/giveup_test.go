@@ -17,7 +17,7 @@ func (w *harness) overfull(down bool, priors ...Prior) *runner {
 	cfg := config()
 	cfg.Overfull, cfg.Emitter.Concurrency = func() bool { return true }, 100
 	r := w.idleRunner(cfg)
-	r.anyFailed = true
+	r.push().anyFailed = true
 	w.addAlike(len(priors), 0)
 	for i, b := range w.batches {
 		b.Prior = priors[i]
@@ -31,8 +31,8 @@ func (w *harness) overfull(down bool, priors ...Prior) *runner {
 
 // givenUp ends the running loads, and returns the batches that are on their way to the volume or the log.
 func (r *runner) givenUp() (firsts []uint64) {
-	for r.sched.inFlight > 0 {
-		r.onAttempt(<-r.results)
+	for r.slots.used > 0 {
+		(<-r.results)()
 	}
 	for _, bs := range r.admitted.all() {
 		if bs.backlog {
@@ -60,15 +60,15 @@ func TestABacklogLosesItsRetriesFirstAndWhileTheDestinationWorksOnlyThoseThatKee
 			{false, 9, []Prior{due(1), later(keepsFailing)}, nil}, // it waits until the due retry has started
 		} {
 			r := newHarness(t).overfull(c.down, c.priors...)
-			r.sched.slots = c.slots
-			r.giveUpBacklog(time.Now())
+			r.slots.size = c.slots
+			r.push().giveUpBacklog(time.Now())
 			require.Equal(t, c.want, r.givenUp(), i)
 		}
 	})
 }
 
 func TestGivingUpIsBoundedByTheUncommittedBatchesAndByTheMemory(t *testing.T) {
-	for _, giveUp := range []func(*runner, time.Time){(*runner).giveUpBacklog, (*runner).giveUpSpent} {
+	for _, giveUp := range []func(*push, time.Time){(*push).giveUpBacklog, (*push).giveUpSpent} {
 		for memory, want := range map[int]int{1 << 20: backlogAhead, 5000: 5} {
 			synctest.Test(t, func(t *testing.T) {
 				r := newHarness(t).overfull(true, make([]Prior, backlogAhead+1)...)
@@ -77,7 +77,7 @@ func TestGivingUpIsBoundedByTheUncommittedBatchesAndByTheMemory(t *testing.T) {
 					bs.failedHere = true
 				}
 				r.memory.limit = memory
-				giveUp(r, time.Now())
+				giveUp(r.push(), time.Now())
 				require.Len(t, r.givenUp(), want)
 				require.Equal(t, []int{want, want * 1000}, []int{r.letters.unwritten(), r.memory.loaded})
 			})
@@ -93,7 +93,7 @@ func TestABacklogThatTheVolumeRefusesIsOfferedAgainAfterAPauseWithItsLastAnswer(
 		r.memory.limit, r.admitted.front().history = 2000, []delivery.Attempt{{Status: 500}, last}
 		round := func(after time.Duration) int {
 			time.Sleep(after)
-			r.giveUpBacklog(time.Now())
+			r.push().giveUpBacklog(time.Now())
 			n := len(r.givenUp())
 			if r.letters.flush(t.Context(), time.Now()); n > 0 {
 				r.onWritten(<-r.letters.done)
@@ -125,15 +125,15 @@ func TestInAnOutageEachEventExpiresWithinASixteenthOfTheTTLAfterItsTime(t *testi
 			w.add(1)
 			r.reader.next.c = w.batches[minute]
 			r.onRead()
-			r.giveUpSpent(time.Now())
+			r.push().giveUpSpent(time.Now())
 			expired := max(0, minute+1-ttl)
 			require.Contains(t, []int{expired, expired - 1}, len(r.givenUp()), "minute %d", minute)
-			require.LessOrEqual(t, len(r.outage.marks), outageMarks+2)
+			require.LessOrEqual(t, len(r.push().outage.marks), outageMarks+2)
 			time.Sleep(time.Minute)
 		}
 		tell(r.deps.Target, Result{OK: true})
-		r.giveUpSpent(time.Now())
-		require.Empty(t, r.outage.marks)
+		r.push().giveUpSpent(time.Now())
+		require.Empty(t, r.push().outage.marks)
 	})
 }
 
@@ -144,7 +144,7 @@ func TestInAnOutageAnExpiredRetryDoesNotWaitBehindAYoungerOne(t *testing.T) {
 			bs.failedHere, bs.firstFailed = true, time.Now().Add(-time.Duration(28+i)*time.Minute)
 		}
 		for _, want := range [][]uint64{{3}, {2, 3}, {1, 2, 3}} {
-			r.giveUpSpent(time.Now())
+			r.push().giveUpSpent(time.Now())
 			require.Equal(t, want, r.givenUp())
 			time.Sleep(time.Minute)
 		}

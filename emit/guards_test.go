@@ -21,6 +21,8 @@ func (w *harness) idleRunner(cfg Config) *runner {
 	return r
 }
 
+func (r *runner) push() *push { return r.mode.(*push) }
+
 func seqsOf(deliveries []Delivery) (seqs []uint64) {
 	for _, d := range deliveries {
 		seqs = append(seqs, d.Seq)
@@ -189,7 +191,7 @@ func TestAnOutageGivesUpOnlyWhatHasWaitedForAWholeTTL(t *testing.T) {
 		const ttl = time.Hour
 		r, now := newHarness(t).idleRunner(config()), time.Now()
 		old, recent := now.Add(-ttl), now.Add(1-ttl)
-		r.outage.marks = []mark{{old, 10}, {recent, 20}}
+		r.push().outage.marks = []mark{{old, 10}, {recent, 20}}
 		for name, c := range map[string]struct {
 			bs   batchState
 			open time.Time
@@ -204,7 +206,7 @@ func TestAnOutageGivesUpOnlyWhatHasWaitedForAWholeTTL(t *testing.T) {
 			"a recent last event":         {batchState{first: 10, last: 11}, old, false},
 			"parked":                      {batchState{last: 10, failedHere: true, firstFailed: old, keys: []uint64{1}}, old, false},
 		} {
-			require.Equal(t, c.want, r.outlived(&c.bs, c.open, now, ttl), name)
+			require.Equal(t, c.want, r.push().outlived(&c.bs, c.open, now, ttl), name)
 		}
 	})
 }
@@ -213,30 +215,30 @@ func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 	for name, change := range map[string]func(*runner){
 		"":              func(*runner) {},
 		"at most once":  func(r *runner) { r.cfg.Semantics = spec.AtMostOnce },
-		"none failed":   func(r *runner) { r.anyFailed = false },
+		"none failed":   func(r *runner) { r.push().anyFailed = false },
 		"no lease":      func(r *runner) { r.leaseLost = true },
 		"stopping":      func(r *runner) { r.stop.stopping = true },
 		"a held volume": func(r *runner) { r.letters.held = true },
-		"no free slot":  func(r *runner) { r.sched.inFlight = r.sched.slots },
+		"no free slot":  func(r *runner) { r.slots.used = r.slots.size },
 		"a closed breaker": func(r *runner) {
 			r.deps.Target = NewTarget(r.cfg, nil, r.deps.Lease, nil)
 		},
 		"within the limits": func(r *runner) { r.cfg.Emitter.Retry.TTL, r.cfg.Overfull = 0, func() bool { return false } },
 	} {
-		for _, giveUp := range []func(*runner, time.Time){(*runner).giveUpBacklog, (*runner).giveUpSpent} {
+		for _, giveUp := range []func(*push, time.Time){(*push).giveUpBacklog, (*push).giveUpSpent} {
 			synctest.Test(t, func(t *testing.T) {
 				w := newHarness(t)
 				w.add(1)
 				r := w.idleRunner(config())
 				r.admit(w.batches[0])
 				bs := r.admitted.front()
-				r.anyFailed, bs.failedHere, bs.firstFailed = true, true, time.Now().Add(-time.Hour)
+				r.push().anyFailed, bs.failedHere, bs.firstFailed = true, true, time.Now().Add(-time.Hour)
 				r.cfg.Overfull = func() bool { return true }
 				for !r.deps.Target.Status().Open {
 					tell(r.deps.Target, transient())
 				}
 				change(r)
-				giveUp(r, time.Now())
+				giveUp(r.push(), time.Now())
 				require.Equal(t, name == "", bs.backlog, name)
 				r.attempts.Close()
 				require.Empty(t, w.order())
@@ -282,7 +284,7 @@ func TestAFailedWriteOrProposalKeepsEverythingInOrder(t *testing.T) {
 func TestARunIsDrainedOnlyWhenNothingIsUnderWay(t *testing.T) {
 	for name, change := range map[string]func(*runner){
 		"":                  func(*runner) {},
-		"an attempt":        func(r *runner) { r.sched.inFlight = 1 },
+		"an attempt":        func(r *runner) { r.slots.used = 1 },
 		"a queued letter":   func(r *runner) { r.letters.queued = make([]unwrittenLetter, 1) },
 		"a write":           func(r *runner) { r.letters.writing = make([]unwrittenLetter, 1) },
 		"a queued outcome":  func(r *runner) { r.outbox.queued = make([]report, 1) },
@@ -334,7 +336,7 @@ func TestAMemberOfAJoinIsDeliveredOnlyIfAllItsEventsAre(t *testing.T) {
 					w.add(3, 1)
 					j.members, d.payloads = append(j.members, r.track(&w.batches[i], w.batches[i].Deliveries)), append(d.payloads, w.batches[i].Deliveries)
 				}
-				r.shareAnswer(j, &d)
+				r.push().shareAnswer(j, &d)
 				require.True(t, j.members[0].early.OK)
 				require.False(t, j.members[1].early.OK)
 				heldBack := order != spec.OrderNone && class == delivery.ClassTransient
@@ -359,8 +361,7 @@ func TestAJoinSendsNothingIfAnyMemberCannotBeReloaded(t *testing.T) {
 		} else {
 			w.source = func() error { w.source = nil; return errRefused }
 		}
-		r.launchJoin(j)
-		d := <-r.results
+		d := r.push().sendJoin(j, make([][]Delivery, len(j.members)))
 		require.Empty(t, w.order())
 		require.False(t, d.answersMembers())
 	}

@@ -31,37 +31,37 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 }
 
 // noteAnswer holds the key of bs if its attempt at the given time was rate-limited.
-func (r *runner) noteAnswer(bs *batchState, at time.Time, status int, retryAfter time.Duration) {
-	r.setLimited(bs, target.RateLimited(status, retryAfter))
-	if !bs.limited || bs.key == 0 || len(r.holds) >= r.cfg.MaxWaiting {
+func (p *push) noteAnswer(bs *batchState, at time.Time, status int, retryAfter time.Duration) {
+	p.setLimited(bs, target.RateLimited(status, retryAfter))
+	if !bs.limited || bs.key == 0 || len(p.holds) >= p.cfg.MaxWaiting {
 		return
 	}
-	if until := at.Add(target.RetryDelay(r.cfg.Emitter.Retry, bs.seed, 1, retryAfter)); until.After(r.holds[bs.key]) {
-		r.holds[bs.key] = until
+	if until := at.Add(target.RetryDelay(p.cfg.Emitter.Retry, bs.seed, 1, retryAfter)); until.After(p.holds[bs.key]) {
+		p.holds[bs.key] = until
 	}
 }
 
-func (r *runner) setLimited(bs *batchState, limited bool) {
+func (p *push) setLimited(bs *batchState, limited bool) {
 	switch {
 	case limited && !bs.limited:
-		r.limited++
+		p.limited++
 	case !limited && bs.limited:
-		r.limited--
+		p.limited--
 	}
 	bs.limited = limited
 }
 
 // deferHeld makes the next batches of both queues wait while their keys are held.
-func (r *runner) deferHeld(now time.Time) {
-	if len(r.holds) == 0 {
+func (p *push) deferHeld(now time.Time) {
+	if len(p.holds) == 0 {
 		return
 	}
 	for _, retry := range [...]bool{false, true} {
-		for r.sched.offers(retry) && r.holds[r.sched.front(retry).key].After(now) {
-			bs := r.sched.pop(retry)
-			bs.due = r.holds[bs.key]
-			r.sched.add(bs, now)
-			r.memory.shed(bs)
+		for p.sched.offers(retry) && p.holds[p.sched.front(retry).key].After(now) {
+			bs := p.sched.pop(retry)
+			bs.due = p.holds[bs.key]
+			p.sched.add(bs, now)
+			p.run.memory.shed(bs)
 		}
 	}
 }

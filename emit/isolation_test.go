@@ -77,7 +77,7 @@ func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 }
 
 func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
-	s := schedule{slots: 8}
+	s := schedule{slots: &slots{size: 8}}
 	now := time.Now()
 	for i := range 20 {
 		s.add(&batchState{first: uint64(i), attempts: 1}, now)
@@ -88,7 +88,7 @@ func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 		picked = append(picked, s.pick(s.next()))
 	}
 	require.Len(t, picked, 8)
-	require.Equal(t, 4, s.retriesInFlight)
+	require.Equal(t, 4, s.slots.retries)
 	for _, w := range picked {
 		if !w.retry { // first attempts end, retries hang
 			s.release(w)
@@ -96,15 +96,15 @@ func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 			require.False(t, next.retry)
 		}
 	}
-	idle := schedule{slots: 8}
+	idle := schedule{slots: &slots{size: 8}}
 	for i := range 20 {
 		idle.add(&batchState{first: uint64(i), attempts: 1}, now)
 	}
 	for idle.offers(true) {
 		idle.pick(true)
 	}
-	require.Equal(t, 4, idle.inFlight, "also while no first attempt waits")
-	one := schedule{slots: 1}
+	require.Equal(t, 4, idle.slots.used, "also while no first attempt waits")
+	one := schedule{slots: &slots{size: 1}}
 	for i := range 4 {
 		one.add(&batchState{first: uint64(i), attempts: 1}, now)
 		one.add(&batchState{first: uint64(100 + i)}, now)

@@ -17,7 +17,7 @@ func (w *harness) joining(order spec.Order) *runner {
 	cfg := joinConfig(order)
 	cfg.Emitter.Concurrency = 1
 	r := w.idleRunner(cfg)
-	r.deps.Target, r.joinLimit = NewTarget(cfg, joiner{w}, w, nil), 8
+	r.deps.Target, r.push().joinLimit = NewTarget(cfg, joiner{w}, w, nil), 8
 	w.addAlike(5, 1)
 	for _, b := range w.batches {
 		r.admit(b)
@@ -26,8 +26,8 @@ func (w *harness) joining(order spec.Order) *runner {
 }
 
 func (r *runner) attemptOnce() {
-	r.startAttempts(time.Now())
-	r.onAttempt(<-r.results)
+	r.push().startAttempts(time.Now())
+	(<-r.results)()
 }
 
 func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
@@ -41,7 +41,7 @@ func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
 		unordered, ordered int
 	}{
 		"no limit":             {func(*runner) {}, 5, 5},
-		"a slow start":         {func(r *runner) { r.joinLimit = 2 }, 2, 2},
+		"a slow start":         {func(r *runner) { r.push().joinLimit = 2 }, 2, 2},
 		"events":               {func(r *runner) { r.cfg.Emitter.Batch.Events = 3 }, 3, 3},
 		"dropped events":       {func(r *runner) { drop(r); r.cfg.Emitter.Batch.Events = 3 }, 3, 3},
 		"bytes":                {func(r *runner) { r.cfg.Emitter.Batch.Bytes = 4000 }, 4, 4},
@@ -50,7 +50,9 @@ func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
 		"a suspect leader":     {func(r *runner) { r.find(1).alone = true }, 1, 1},
 		"a suspect member":     {func(r *runner) { r.find(3).alone = true }, 2, 2},
 		"a member that failed": {func(r *runner) { r.find(3).attempts = 1 }, 5, 2},
-		"retries":              {func(r *runner) { r.sched.again, r.sched.first = r.sched.first, r.sched.again }, 5, 1},
+		"retries": {func(r *runner) {
+			r.push().sched.again, r.push().sched.first = r.push().sched.first, r.push().sched.again
+		}, 5, 1},
 	} {
 		for order, want := range map[spec.Order]int{spec.OrderNone: c.unordered, spec.OrderKey: c.ordered} {
 			synctest.Test(t, func(t *testing.T) {
@@ -78,7 +80,7 @@ func TestAJoinThatFailsWholeCostsNoAttemptAndJoinsStartSmallAgain(t *testing.T) 
 			r := w.joining(spec.OrderNone)
 			w.deliver = result(answer)
 			r.attemptOnce()
-			require.Zero(t, r.outbox.uncommitted()+r.letters.unwritten()+r.starter.deferred())
+			require.Zero(t, r.outbox.uncommitted()+r.letters.unwritten()+r.push().deferred())
 			require.Equal(t, !answer.NotMade, r.inspect(1, 1).LastFailure == "not now")
 			w.deliver = result(Result{OK: true})
 			for i, want := range [][]uint64{{1}, {2, 3}, {4, 5}} {
@@ -93,15 +95,15 @@ func TestAJoinHasItsEventsInLogOrderAndReadsNoneAgainThatAreInMemory(t *testing.
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		r := w.joining(spec.OrderNone)
-		r.sched.first.push(r.sched.first.pop())
+		r.push().sched.first.push(r.push().sched.first.pop())
 		w.source = func() error { return errRefused }
 		w.deliver = result(Result{Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}, 4: {Class: delivery.ClassTransient}}})
 		r.attemptOnce()
 		require.Equal(t, []uint64{1, 2, 3, 4, 5}, w.sentSeqs())
-		require.Equal(t, 16, r.joinLimit, "an answer for each event lets joins grow")
+		require.Equal(t, 16, r.push().joinLimit, "an answer for each event lets joins grow")
 		require.Equal(t, 2000, r.memory.loaded, "delivered events free their memory before the commit")
 		time.Sleep(time.Second)
-		r.sched.promoteDue(time.Now())
+		r.push().sched.promoteDue(time.Now())
 		r.attemptOnce()
 		require.Equal(t, []uint64{2, 4}, w.sends[1].seqs, "the retries join too")
 	})

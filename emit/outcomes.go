@@ -38,13 +38,25 @@ func (r *runner) resolve(bs *batchState, kind delivery.Kind, like Outcome) {
 // onCommitted continues with the batches whose reports are in the log.
 func (r *runner) onCommitted(committed []report) {
 	for _, rep := range committed {
-		switch {
-		case rep.kind == delivery.Attempted:
-			rep.bs.announced = true
-			r.launch(rep.bs, "")
-		case rep.kind.Final():
+		if rep.kind.Final() {
 			r.meter.resolved(rep.kind, rep.n)
-			r.finishReported(rep.bs)
 		}
+		r.mode.committed(rep)
+	}
+}
+
+// onWritten queues the outcomes of dead letters that are on disk (I8).
+func (r *runner) onWritten(err error) {
+	letters, wasHeld := r.letters.take(), r.letters.held
+	if err != nil {
+		r.letters.failed(r.mode.writeFailed(letters), err)
+	} else {
+		r.letters.succeeded()
+		for _, l := range letters {
+			r.resolve(l.bs, l.kind, l.outcome)
+		}
+	}
+	if r.letters.held != wasHeld {
+		r.lagAt = time.Time{} // refresh the gauge now
 	}
 }

@@ -17,15 +17,15 @@ type division struct {
 }
 
 // divide handles an attempt with a result for each event.
-func (r *runner) divide(bs *batchState, answer Result) {
+func (p *push) divide(bs *batchState, answer Result) {
 	div := &division{whole: bs}
 	var delivered []Delivery
 	for run, res := range answer.Runs(bs.deliveries) {
 		switch {
 		case res.OK:
 			delivered = append(delivered, run...)
-		case r.isFinal(bs, res.Class):
-			r.failPart(div.newPart(run), res)
+		case p.isFinal(bs, res.Class):
+			p.failPart(div.newPart(run), res)
 		default:
 			if div.rest == nil {
 				div.failure = res
@@ -35,14 +35,14 @@ func (r *runner) divide(bs *batchState, answer Result) {
 	}
 	if len(delivered) > 0 { // one part, so that they are committed together
 		part := div.newPart(delivered)
-		r.resolve(part, delivery.Delivered, part.newOutcome(r.cfg.Now()))
+		p.run.resolve(part, delivery.Delivered, part.newOutcome(p.cfg.Now()))
 	}
-	r.continueWhole(div)
+	p.continueWhole(div)
 }
 
 // isFinal reports whether an event of bs that has failed with this class is not tried again.
-func (r *runner) isFinal(bs *batchState, class delivery.Class) bool {
-	return r.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !r.parks(bs)
+func (p *push) isFinal(bs *batchState, class delivery.Class) bool {
+	return p.cfg.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !p.run.parks(bs)
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.
@@ -56,42 +56,42 @@ func (div *division) newPart(deliveries []Delivery) *batchState {
 	}
 }
 
-func (r *runner) failPart(part *batchState, res Result) {
-	out := part.newOutcome(r.cfg.Now())
+func (p *push) failPart(part *batchState, res Result) {
+	out := part.newOutcome(p.cfg.Now())
 	out.Class, out.Reason = res.Class, oneLine(res.Reason)
 	if part.lastFailed = out.At; part.firstFailed.IsZero() {
 		part.firstFailed = out.At
 	}
 	part.history = append(part.history, delivery.Attempt{At: out.At, Class: out.Class, Reason: out.Reason, Body: res.Body})
 	switch {
-	case r.atMostOnce():
-		r.resolve(part, delivery.Lost, out)
+	case p.cfg.atMostOnce():
+		p.run.resolve(part, delivery.Lost, out)
 	case res.Class == delivery.ClassPoison:
-		r.letters.add(part, delivery.Poison, res.Class, causePoison, out)
+		p.run.letters.add(part, delivery.Poison, res.Class, causePoison, out)
 	default:
-		r.letters.add(part, delivery.Dead, res.Class, Spent(r.cfg.Emitter.Retry, part.tried(res.Class)), out)
+		p.run.letters.add(part, delivery.Dead, res.Class, Spent(p.cfg.Emitter.Retry, part.tried(res.Class)), out)
 	}
 }
 
 // finishReported finishes a batch or a part after the commit of its final outcome.
-func (r *runner) finishReported(bs *batchState) {
+func (p *push) finishReported(bs *batchState) {
 	if bs.partOf == nil {
-		r.finish(bs)
+		p.run.finish(bs)
 		return
 	}
 	bs.partOf.parts--
-	r.continueWhole(bs.partOf)
+	p.continueWhole(bs.partOf)
 }
 
 // continueWhole finishes the batch or retries its rest, once all parts are committed.
-func (r *runner) continueWhole(div *division) {
+func (p *push) continueWhole(div *division) {
 	switch bs := div.whole; {
 	case div.parts > 0:
 	case div.rest == nil:
-		r.finish(bs)
+		p.run.finish(bs)
 	default:
-		r.memory.unload(bs)
-		r.memory.load(bs, detach(div.rest))
-		r.onFailed(bs, div.failure)
+		p.run.memory.unload(bs)
+		p.run.memory.load(bs, detach(div.rest))
+		p.onFailed(bs, div.failure)
 	}
 }

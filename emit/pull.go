@@ -14,7 +14,7 @@ import (
 	"penstock/internal/mutant"
 )
 
-// pull is the starter of a queue. It sends nothing: an attempt begins when a worker receives an event (pullserve.go).
+// pull is the mode of a queue. It sends nothing: an attempt begins when a worker receives an event (pullserve.go).
 //
 // A lease is a failed attempt that is committed in advance, with the lease's length as its wait. So a leased event needs
 // no goroutine and no payload, stays at the head of its lane, and reaches the next Run as a Prior.
@@ -26,7 +26,9 @@ import (
 //
 // Invariant: a worker gets its answer only after the commit, and a lease does not end before that.
 type pull struct {
-	*runner
+	run *runner
+	cfg *Config
+
 	messages map[uint64]*message // by sequence number
 	counts   [messageStates]int
 
@@ -37,6 +39,11 @@ type pull struct {
 	toGiveUp        fifo[*message]
 	giveUpAt        time.Time // not before
 
+	unblocked  fifo[*batchState] // freed by their lanes since the last start
+	parkedList []*batchState     // wait for an operator, in the order of their parking
+	toUnpark   fifo[*batchState] // an operator has asked for them since the last start
+	wakeAt     time.Time         // zero if no timer is needed
+
 	calls    []*call                  // wait for the reader
 	watchers map[string]chan struct{} // by node
 	pace     *rate.Limiter
@@ -45,7 +52,7 @@ type pull struct {
 	often                map[uint64]*message // received OftenReceived times or more
 	lastReceive, lastAck time.Time
 	trouble              *delivery.Attempt // why spent events cannot leave
-	gaugesAt             time.Time
+	gaugesDue            bool
 }
 
 // message is a batch of a queue, which is always one event.
@@ -88,7 +95,7 @@ const (
 func newPull(r *runner) *pull {
 	every := r.cfg.Emitter.Rate.Interval()
 	return &pull{
-		runner: r, messages: map[uint64]*message{}, often: map[uint64]*message{}, watchers: map[string]chan struct{}{},
+		run: r, cfg: &r.cfg, messages: map[uint64]*message{}, often: map[uint64]*message{}, watchers: map[string]chan struct{}{},
 		pace: rate.NewLimiter(rate.Every(every), max(1, int(paceBurst/max(every, 1)))),
 	}
 }
@@ -97,24 +104,34 @@ func (p *pull) mustRead() bool { return slices.ContainsFunc(p.calls, p.unread) }
 
 // A long run of blocked events is passed only once workers are busy with what blocks it, and have little else to do.
 func (p *pull) wantsMore() bool {
-	if n := p.fresh.Len(); n >= readyAhead || n >= MaxReceive && p.memory.loaded >= readyBytes {
+	if n := p.fresh.Len(); n >= readyAhead || n >= MaxReceive && p.run.memory.loaded >= readyBytes {
 		return false
 	}
 	return p.counts[blocked] < ownRoom/2 || p.fresh.Len() < MaxReceive && p.deferred() > 0
 }
+
+func (p *pull) delayOf(b *Batch) (time.Duration, bool) {
+	return DelayOf(&b.Deliveries[0].Event, p.cfg.Emitter.Queue, p.cfg.Order), true
+}
+
+// A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried the head.
+func (*pull) mayBeStuck(*batchState) bool { return true }
+
+// Workers cannot rate-limit a key.
+func (*pull) heldUntil(uint64) (time.Time, bool) { return time.Time{}, false }
 
 func (p *pull) enter(bs *batchState, prior Prior) {
 	m := &message{batchState: bs, position: bs.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
 	bs.attempts, bs.firstFailed, bs.lastFailed = prior.Attempts, prior.FirstFailed, prior.LastFailed
 	p.messages[bs.first] = m
 	p.counts[blocked]++
-	p.lanes.enter(bs)
+	p.run.lanes.enter(bs)
 	p.noteIfOften(m)
-	p.memory.shed(bs)
+	p.run.memory.shed(bs)
 	switch {
 	case prior.Class == delivery.ClassLease:
 		p.resumeLease(m, prior)
-	case prior.Attempts > 0 && prior.Class == delivery.ClassNone && bs.blocked == 0: // see unpark
+	case prior.Attempts > 0 && prior.Class == classUnparked && bs.blocked == 0:
 		p.makeReady(m)
 	case prior.Attempts > 0 && !p.usedUp(m) && bs.blocked == 0: // it was parked, and max_attempts has risen
 		p.unpark(m)
@@ -127,7 +144,7 @@ func (p *pull) enter(bs *batchState, prior Prior) {
 }
 
 func (p *pull) resumeLease(m *message, prior Prior) {
-	p.memory.unload(m.batchState)
+	p.run.memory.unload(m.batchState)
 	p.setState(m, leased)
 	left := prior.RetryAfter - max(0, p.cfg.Now().Sub(prior.LastFailed))
 	if mutant.On(mutant.LeasesForgotten) {
@@ -139,46 +156,44 @@ func (p *pull) resumeLease(m *message, prior Prior) {
 
 func (p *pull) start(now time.Time) {
 	p.wakeAt = time.Time{}
-	p.takeScheduled()
+	p.offerUnblocked()
+	p.unparkRequested()
 	for len(p.leases) > 0 && !p.leases[0].ends.After(now) {
 		p.endLease(p.leases[0])
 	}
 	p.giveUp(now)
 	p.serve(now)
-	p.startReads(now) // serve has made room
+	p.run.startReads(now) // serve has made room
 	if len(p.leases) > 0 {
 		p.wakeBy(p.leases[0].ends)
 	}
-	if p.gaugesAt != p.lagAt && p.cfg.Pending != nil { // with the runner's own gauges
-		p.gaugesAt = p.lagAt
-		p.meter.queue(p.queueStatus(), p.cfg.Pending())
+	if p.gaugesDue && p.cfg.Pending != nil {
+		p.gaugesDue = false
+		p.run.meter.queue(p.queueStatus(), p.cfg.Pending())
 	}
 }
 
-func (p *pull) wakeBy(at time.Time) {
-	if p.wakeAt.IsZero() || at.Before(p.wakeAt) {
-		p.wakeAt = at
-	}
-}
+func (p *pull) wakeBy(at time.Time) { p.wakeAt = earliest(p.wakeAt, at) }
 
-// takeScheduled takes the batches that their lane has freed, and the parked ones that an operator wants tried again.
-func (p *pull) takeScheduled() {
-	for _, q := range [...]*fifo[*batchState]{&p.sched.first, &p.sched.again, &p.requested} {
-		for q.len() > 0 {
-			switch m := p.messages[q.pop().first]; {
-			case m == nil:
-			case m.state == blocked:
-				p.offer(m)
-			case m.state == parked:
-				p.unpark(m)
-			}
+func (p *pull) nextStart() time.Time { return p.wakeAt }
+
+// The gauges are set by start, after the ended leases have returned.
+func (p *pull) everySecond(time.Time) { p.gaugesDue = true }
+
+func (p *pull) unblock(bs *batchState, _ time.Time) { p.unblocked.push(bs) }
+
+// offerUnblocked passes over events that a worker had leased before the channel became ordered.
+func (p *pull) offerUnblocked() {
+	for p.unblocked.len() > 0 {
+		if m := p.messages[p.unblocked.pop().first]; m != nil && m.state == blocked {
+			p.offer(m)
 		}
 	}
 }
 
 func (p *pull) endLease(m *message) {
 	m.reason = delivery.LeaseEnded(m.reason)
-	p.memory.remember(m.batchState, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, foreign.Text{})
+	p.run.memory.remember(m.batchState, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, foreign.Text{})
 	p.offer(m)
 }
 
@@ -221,6 +236,18 @@ func (p *pull) setState(m *message, to messageState) {
 	m.state = to
 }
 
+func (p *pull) committed(rep report) {
+	if rep.kind.Final() {
+		p.run.finish(rep.bs)
+	}
+}
+
+// A dead letter of a queue has no attempts left, so it cannot be taken back.
+func (*pull) writeFailed(letters []unwrittenLetter) []unwrittenLetter { return letters }
+
+// Leases outlast the Run, and serve ends the waiting calls.
+func (*pull) stop(time.Time) {}
+
 func (p *pull) forget(bs *batchState) {
 	if m := p.messages[bs.first]; m != nil { // poison never becomes a message
 		p.setState(m, acknowledged)
@@ -234,12 +261,22 @@ func (p *pull) deferred() int {
 	return p.counts[leased] + p.returned.Len() + p.counts[spent] + p.counts[parked]
 }
 
+func (p *pull) waiting() waitCounts {
+	counts := waitCounts{deferred: p.deferred(), scheduled: len(p.parkedList)}
+	for _, bs := range p.unblocked.all() {
+		if bs.attempts == 0 {
+			counts.untried++
+		}
+	}
+	return counts
+}
+
 // conclude queues a final outcome that needs no payload.
 func (p *pull) conclude(m *message, kind delivery.Kind, reason string) {
 	out := m.newOutcome(p.cfg.Now())
 	out.Reason = reason
-	p.memory.load(m.batchState, []Delivery{{Seq: m.first, Position: m.position, Accepted: m.accepted}})
-	p.resolve(m.batchState, kind, out)
+	p.run.memory.load(m.batchState, []Delivery{{Seq: m.first, Position: m.position, Accepted: m.accepted}})
+	p.run.resolve(m.batchState, kind, out)
 }
 
 // note queues an outcome that leaves m pending. It takes the range, the attempts and the time from m.
@@ -247,7 +284,7 @@ func (p *pull) note(m *message, out Outcome) {
 	own := m.newOutcome(p.cfg.Now())
 	out.First, out.Last, out.Attempts, out.At = own.First, own.Last, own.Attempts, own.At
 	m.lastFailed = out.At
-	p.outbox.note(m.batchState, delivery.Failed, out)
+	p.run.outbox.note(m.batchState, delivery.Failed, out)
 }
 
 // leaseHeap orders messages by the end of their lease.

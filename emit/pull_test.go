@@ -258,10 +258,10 @@ func TestAQueueKeepsNothingOfEventsThatHaveLeft(t *testing.T) {
 		q.gives(2)
 		q.acknowledge(2, 1)
 		var p *pull
-		require.NoError(t, q.control.call(t.Context(), func(r *runner) { p = r.starter.(*pull) }))
+		require.NoError(t, q.control.call(t.Context(), func(r *runner) { p = r.mode.(*pull) }))
 		q.halt()
 		require.Empty(t, p.messages)
 		require.Zero(t, p.counts)
-		require.Equal(t, memory{limit: p.memory.limit}, p.memory)
+		require.Equal(t, memory{limit: p.run.memory.limit}, p.run.memory)
 	})
 }

@@ -33,7 +33,7 @@ const (
 // serve answers the calls that need not wait any longer, and then wakes the nodes that wait for an event.
 func (p *pull) serve(now time.Time) {
 	p.calls = slices.DeleteFunc(p.calls, func(c *call) bool {
-		if c.ctx.Err() != nil || p.leaseLost || p.stop.stopping {
+		if c.ctx.Err() != nil || p.run.leaseLost || p.run.stop.stopping {
 			c.answer <- ErrNotServing
 			return true
 		}
@@ -42,7 +42,7 @@ func (p *pull) serve(now time.Time) {
 	if len(p.calls) > 0 { // nothing signals that the filter has dropped the unread events
 		p.wakeBy(now.Add(fillFor))
 	}
-	if len(p.watchers) > 0 && (p.stop.stopping || p.offers(now)) {
+	if len(p.watchers) > 0 && (p.run.stop.stopping || p.offers(now)) {
 		for node, wake := range p.watchers {
 			close(wake)
 			delete(p.watchers, node)
@@ -53,13 +53,13 @@ func (p *pull) serve(now time.Time) {
 // unread reports whether a call is about an event that an earlier Run has leased, and this one has yet to read.
 func (p *pull) unread(c *call) bool {
 	return slices.ContainsFunc(c.about, func(s Settlement) bool {
-		return s.Seq > p.reader.after && (p.cfg.Resolved == nil || !p.cfg.Resolved(s.Seq, s.Seq))
+		return s.Seq > p.run.reader.after && (p.cfg.Resolved == nil || !p.cfg.Resolved(s.Seq, s.Seq))
 	})
 }
 
 // offers reports whether a receive would get an event now.
 func (p *pull) offers(now time.Time) bool {
-	if p.counts[ready] == 0 || p.cfg.Paused || p.letters.held || p.leaseLost {
+	if p.counts[ready] == 0 || p.cfg.Paused || p.run.letters.held || p.run.leaseLost {
 		return false
 	}
 	if p.cfg.Emitter.Rate.IsZero() {
@@ -74,7 +74,7 @@ func (p *pull) offers(now time.Time) bool {
 
 // catchingUp reports whether the reader is about to bring further events.
 func (p *pull) catchingUp() bool {
-	return p.spill.reading || p.reader.busy && p.deps.Queue.PendingAfter(p.reader.after)
+	return p.run.spill.reading || p.run.reader.busy && p.run.deps.Queue.PendingAfter(p.run.reader.after)
 }
 
 // awaitsReader reports whether a receive should wait. Clients send and then receive at once, and expect their event.
@@ -88,7 +88,7 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 	if q.AllOrNone && p.counts[ready] < q.Most {
 		return nil, nil
 	}
-	full, bytes, reason := p.counts[ready] == 0 && p.loan.refused, 0, oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
+	full, bytes, reason := p.counts[ready] == 0 && p.run.loan.refused, 0, oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
 	for len(got) < q.Most && p.offers(now) {
 		m := p.nextReady()
 		if full = m == nil; full {
@@ -103,14 +103,14 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 	if len(got) == 0 && full {
 		return nil, ErrTooManyLeases
 	}
-	p.meter.leased(len(got))
+	p.run.meter.leased(len(got))
 	return got, nil
 }
 
 // nextReady returns nil if the only ready events would each need another row in the replicated state, and there is none.
 func (p *pull) nextReady() *message {
 	if p.fresh.Len() > 0 && (p.freshIsNext || p.returned.Len() == 0) {
-		if p.rows == 0 && p.deps.Queue.MayLease() {
+		if p.rows == 0 && p.run.deps.Queue.MayLease() {
 			p.rows = rowStep
 		}
 		if p.rows > 0 {
@@ -139,7 +139,7 @@ func (p *pull) lease(m *message, length time.Duration, reason string) Received {
 	if m.deliveries != nil {
 		got.Event = &m.deliveries[0].Event
 	}
-	p.memory.unload(m.batchState)
+	p.run.memory.unload(m.batchState)
 	return got
 }
 
@@ -149,7 +149,7 @@ func (p *pull) setLease(m *message, length time.Duration, reason string) {
 	m.length, m.reason = length, reason
 	p.note(m, Outcome{Class: delivery.ClassLease, Reason: reason, RetryAfter: length})
 	m.uncommitted++
-	p.outbox.afterCommit(func() {
+	p.run.outbox.afterCommit(func() {
 		if m.uncommitted--; m.uncommitted == 0 && m.state == leased {
 			m.ends = time.Now().Add(m.length)
 			heap.Push(&p.leases, m)
@@ -179,7 +179,7 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 	case s.Lease == 0 && (!holds || m.uncommitted > 0 && m.length == 0): // it is back already, or on its way
 	case holds || latest && forgiven:
 		if !holds {
-			p.memory.forgetLatest(m.batchState) // the lease has not run out after all
+			p.run.memory.forgetLatest(m.batchState) // the lease has not run out after all
 		}
 		p.setState(m, leased)
 		p.setLease(m, s.Lease, delivery.LeaseChanged(m.reason, s.Lease))
@@ -190,4 +190,4 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 }
 
 // confirm answers a call once its outcomes are committed (P10).
-func (p *pull) confirm(c *call) { p.outbox.afterCommit(func() { c.answer <- nil }) }
+func (p *pull) confirm(c *call) { p.run.outbox.afterCommit(func() { c.answer <- nil }) }

@@ -3,21 +3,22 @@ package emit
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"penstock/internal/delivery"
 )
 
-const (
-	// giveUpPause is the wait after an event could not be read or moved.
-	giveUpPause = time.Second
-	// never is the wait of a parked event in the schedule, where operators find it.
-	never = 100 * 365 * 24 * time.Hour
-)
+// giveUpPause is the wait after an event could not be read or moved.
+const giveUpPause = time.Second
+
+// classUnparked is the class of the outcome that allows a parked event one more receive. Every other outcome that leaves
+// an event pending has a class, so the next Run can tell them apart.
+const classUnparked = delivery.ClassNone
 
 func (p *pull) usedUp(m *message) bool {
 	most := uint32(p.cfg.Emitter.Retry.MaxAttempts)
-	if p.atMostOnce() {
+	if p.cfg.atMostOnce() {
 		most = 1
 	}
 	return most > 0 && m.attempts >= most
@@ -32,20 +33,20 @@ func (p *pull) giveUp(now time.Time) {
 		p.wakeBy(p.giveUpAt)
 		return
 	}
-	for p.toGiveUp.len() > 0 && p.mayStart() && p.sched.inFlight < p.sched.slots && !p.exceedsMemory(p.toGiveUp.front().batchState) {
+	for p.toGiveUp.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.toGiveUp.front().batchState) {
 		m := p.toGiveUp.pop()
-		if p.atMostOnce() {
+		if p.cfg.atMostOnce() {
 			p.conclude(m, delivery.Lost, m.reason)
 			continue
 		}
-		p.sched.inFlight++
-		p.memory.reserve(m.batchState)
-		p.attempts.Go(func() {
-			b, err := p.deps.Queue.Load(m.first, m.position)
+		p.run.slots.used++
+		p.run.memory.reserve(m.batchState)
+		p.run.background(func() func() {
+			b, err := p.run.deps.Queue.Load(m.first, m.position)
 			if err == nil && p.cfg.Emitter.Queue.Redrive != "" {
-				err = p.deps.Queue.Redrive(p.attemptCtx, &b)
+				err = p.run.deps.Queue.Redrive(p.run.attemptCtx, &b)
 			}
-			_ = p.deps.Control.call(p.writeCtx, func(*runner) { p.onSpent(m, b, err) }) // otherwise the next Run does it again
+			return func() { p.onSpent(m, b, err) } // if the Run has ended, the next one does it again
 		})
 	}
 }
@@ -53,18 +54,18 @@ func (p *pull) giveUp(now time.Time) {
 // onSpent continues after the event was read and, with a redrive, moved. If the other queue is gone, the event takes the
 // way of a queue without a redrive.
 func (p *pull) onSpent(m *message, b Batch, err error) {
-	p.sched.inFlight--
-	p.memory.unreserve(m.batchState)
+	p.run.slots.used--
+	p.run.memory.unreserve(m.batchState)
 	to, cause := p.cfg.Emitter.Queue.Redrive, fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
 	switch {
 	case p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last): // by a discard, or by a late outcome of the previous Run
-		p.finish(m.batchState)
+		p.run.finish(m.batchState)
 	case err != nil && !errors.Is(err, ErrNoQueue):
 		p.giveUpLater(m, err)
 		return
 	case err == nil && to != "":
 		p.conclude(m, delivery.Moved, "to the queue "+to)
-	case p.parks(m.batchState):
+	case p.run.parks(m.batchState):
 		p.park(m)
 	default:
 		out := m.newOutcome(p.cfg.Now())
@@ -72,15 +73,15 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 			out.Reason = oneLine(m.reason + "; no redrive: " + err.Error())
 		}
 		m.id = b.ID
-		p.memory.load(m.batchState, b.Deliveries)
-		p.letters.add(m.batchState, delivery.Dead, delivery.ClassLease, cause, out)
+		p.run.memory.load(m.batchState, b.Deliveries)
+		p.run.letters.add(m.batchState, delivery.Dead, delivery.ClassLease, cause, out)
 	}
 	p.trouble = nil
 }
 
 func (p *pull) giveUpLater(m *message, err error) {
-	if p.trouble == nil && !p.stop.stopping {
-		p.log.Warn("events with used-up attempts cannot leave the queue; retrying", "error", err)
+	if p.trouble == nil && !p.run.stop.stopping {
+		p.run.log.Warn("events with used-up attempts cannot leave the queue; retrying", "error", err)
 	}
 	p.trouble = &delivery.Attempt{At: p.cfg.Now(), Class: delivery.ClassTransient, Reason: oneLine(err.Error())}
 	p.giveUpAt = time.Now().Add(giveUpPause)
@@ -91,22 +92,54 @@ func (p *pull) giveUpLater(m *message, err error) {
 func (p *pull) park(m *message) {
 	p.setState(m, parked)
 	p.note(m, Outcome{Class: delivery.ClassTransient, Reason: m.reason, Head: m.position, Parked: true})
-	p.memory.unload(m.batchState)
-	now := time.Now()
-	m.parked, p.stuck[m.batchState], m.due = true, true, now.Add(never)
-	p.sched.add(m.batchState, now)
+	p.run.memory.unload(m.batchState)
+	m.parked = true
+	p.run.stuck[m.batchState] = true
+	p.parkedList = append(p.parkedList, m.batchState)
 }
 
-// unpark allows one more receive. Its outcome has no class, which tells the next Run the same.
+func (p *pull) withdraw(match func(*batchState) bool) (withdrawn []*batchState) {
+	take := func(bs *batchState) bool {
+		if bs.attempts == 0 || !match(bs) {
+			return false
+		}
+		withdrawn = append(withdrawn, bs)
+		return true
+	}
+	p.unblocked.deleteFunc(take)
+	p.parkedList = slices.DeleteFunc(p.parkedList, take)
+	return withdrawn
+}
+
+func (p *pull) retryNow(bs *batchState) { p.toUnpark.push(bs) }
+
+func (p *pull) retryAll(time.Time) (stuck int) {
+	stuck = len(p.parkedList)
+	for _, bs := range p.parkedList {
+		p.toUnpark.push(bs)
+	}
+	p.parkedList = nil
+	return stuck
+}
+
+func (p *pull) unparkRequested() {
+	for p.toUnpark.len() > 0 {
+		if m := p.messages[p.toUnpark.pop().first]; m != nil && m.state == parked {
+			p.unpark(m)
+		}
+	}
+}
+
+// unpark allows one more receive.
 func (p *pull) unpark(m *message) {
 	if p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last) {
 		m.answer(ReplayResolved, "")
-		p.finish(m.batchState)
+		p.run.finish(m.batchState)
 		return
 	}
-	m.parked, m.due = false, time.Time{}
-	delete(p.stuck, m.batchState)
-	p.note(m, Outcome{Reason: m.reason})
-	p.outbox.afterCommit(func() { m.answer(ReplayDelivered, "the queue offers it once more") })
+	m.parked = false
+	delete(p.run.stuck, m.batchState)
+	p.note(m, Outcome{Class: classUnparked, Reason: m.reason})
+	p.run.outbox.afterCommit(func() { m.answer(ReplayDelivered, "the queue offers it once more") })
 	p.makeReady(m)
 }

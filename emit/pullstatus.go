@@ -32,7 +32,7 @@ func (s *QueueStatus) Divide(pending uint64) (waiting, leased, delayed uint64) {
 func (p *pull) queueStatus() *QueueStatus {
 	now := p.cfg.Now()
 	s := &QueueStatus{
-		Leased: p.counts[leased] + p.counts[acknowledged], Delayed: len(p.delays.heap) - p.delays.heap.overdue(0, now.UnixNano()),
+		Leased: p.counts[leased] + p.counts[acknowledged], Delayed: p.run.delays.notDue(now),
 		LastReceive: p.lastReceive, Often: len(p.often),
 	}
 	for _, first := range [...]*list.Element{p.fresh.Front(), p.returned.Front()} {
@@ -61,3 +61,6 @@ func (p *pull) describe(s *Status, _ time.Time) {
 		s.LastFailure, s.Retrying = p.trouble, p.counts[spent]
 	}
 }
+
+// A queue has no destination.
+func (*pull) lastFailure() string { return "" }

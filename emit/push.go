@@ -3,94 +3,161 @@ package emit
 import (
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 )
 
-// push is the starter of an emitter with a sink. attempt.go has its attempts.
-type push struct{ *runner }
+// push is the mode of an emitter with a sink. attempt.go has its attempts.
+type push struct {
+	run *runner
+	cfg *Config
 
-// The queue of first attempts only needs to keep the slots busy, unless the runner is looking for newer events or joins
-// batches.
-func (r push) wantsMore() bool {
-	return r.sched.first.len() < max(32, 2*r.sched.slots) || r.looksAhead() || r.fillsJoin()
+	// the choice of the next attempt
+	sched     schedule
+	holds     keyHolds
+	wakeAt    time.Time // when to ask the throttle again; zero if no timer is needed
+	joinLimit int       // the most batches in one attempt, if the sink joins them
+
+	// operators (urgent.go)
+	requested  fifo[*batchState] // waiting for a slot
+	hurryUntil time.Time         // see Control.RetryAll
+
+	// giving up without an attempt (giveup.go)
+	anyFailed bool      // an attempt of this Run failed
+	givingUp  int       // batches with backlog set
+	backlogAt time.Time // no backlog is given up before
+	outage    outage
+
+	// for the log, the status and the gauges
+	failures  failureLog
+	limited   int              // batches with limited set
+	inherited delivery.Attempt // the latest failure that earlier Runs have left to this one
 }
 
-// looksAhead reports whether the runner reads towards the end of the backlog, to find events that do not fail. With
+func newPush(r *runner) *push {
+	return &push{
+		run:       r,
+		cfg:       &r.cfg,
+		sched:     schedule{slots: &r.slots},
+		holds:     keyHolds{},
+		joinLimit: 1,
+		failures:  failureLog{log: r.log},
+	}
+}
+
+// No caller waits for a read.
+func (*push) mustRead() bool { return false }
+
+// A sink gets each batch as soon as it is read.
+func (*push) delayOf(*Batch) (time.Duration, bool) { return 0, false }
+
+// A key whose first batch has not failed is merely slow.
+func (*push) mayBeStuck(head *batchState) bool { return head.attempts > 0 }
+
+func (p *push) heldUntil(key uint64) (time.Time, bool) {
+	until, listed := p.holds[key]
+	return until, listed
+}
+
+// The queue of first attempts only needs to keep the slots busy, unless push is looking for newer events or joins
+// batches.
+func (p *push) wantsMore() bool {
+	return p.sched.first.len() < max(32, 2*p.run.slots.size) || p.looksAhead() || p.fillsJoin()
+}
+
+// looksAhead reports whether push reads towards the end of the backlog, to find events that do not fail. With
 // large batches that would read too much of the log in every outage.
-func (r *runner) looksAhead() bool { return r.sched.searching() && r.cfg.Emitter.Batch.Events <= 1 }
+func (p *push) looksAhead() bool { return p.sched.searching() && p.cfg.Emitter.Batch.Events <= 1 }
 
 // Under at-most-once, deliveries that were already announced are lost.
-func (r push) enter(bs *batchState, prior Prior) {
-	if r.atMostOnce() && (prior.Attempted || prior.Attempts > 0) {
-		out := bs.newOutcome(r.cfg.Now())
+func (p *push) enter(bs *batchState, prior Prior) {
+	if p.cfg.atMostOnce() && (prior.Attempted || prior.Attempts > 0) {
+		out := bs.newOutcome(p.cfg.Now())
 		out.Class, out.Reason = delivery.ClassTransient, "the only attempt was announced and has no outcome"
 		if !prior.Attempted {
 			out.Reason = "it was attempted before the channel became at-most-once"
 		}
-		r.resolve(bs, delivery.Lost, out)
+		p.run.resolve(bs, delivery.Lost, out)
 		return
 	}
-	now, free := time.Now(), r.lanes.enter(bs)
+	now, free := time.Now(), p.run.lanes.enter(bs)
 	if prior.Attempts > 0 {
-		r.resume(bs, prior, now)
+		p.resume(bs, prior, now)
 	}
 	if free {
-		r.sched.add(bs, now)
+		p.sched.add(bs, now)
 	}
-	if !free || bs.due.After(now) || r.looksAhead() {
-		r.memory.shed(bs)
+	if !free || bs.due.After(now) || p.looksAhead() {
+		p.run.memory.shed(bs)
 	}
 }
 
 // resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
-func (r *runner) resume(bs *batchState, p Prior, now time.Time) {
-	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
-	if p.LastFailed.After(r.inherited.At) {
-		r.inherited = delivery.Attempt{At: p.LastFailed, Class: p.Class, Status: p.Status, Reason: p.Reason}
+func (p *push) resume(bs *batchState, prior Prior, now time.Time) {
+	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = prior.Attempts, prior.FirstFailed, prior.LastFailed, prior.Paused
+	if prior.LastFailed.After(p.inherited.At) {
+		p.inherited = delivery.Attempt{At: prior.LastFailed, Class: prior.Class, Status: prior.Status, Reason: prior.Reason}
 	}
-	failed := now.Add(-max(0, r.cfg.Now().Sub(p.LastFailed))) // a clock change must not lengthen the wait
-	bs.due = failed.Add(r.plan(bs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
-	r.noteAnswer(bs, failed, p.Status, p.RetryAfter)
+	failed := now.Add(-max(0, p.cfg.Now().Sub(prior.LastFailed))) // a clock change must not lengthen the wait
+	bs.due = failed.Add(p.plan(bs, prior.Class, prior.RetryAfter).At.Sub(prior.LastFailed))
+	p.noteAnswer(bs, failed, prior.Status, prior.RetryAfter)
 }
 
-func (r push) start(now time.Time) {
-	r.sched.promoteDue(now)
-	r.giveUpBacklog(now)
-	r.startAttempts(now)
-	if len(r.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
-		r.startReads(now)
+func (p *push) unblock(bs *batchState, now time.Time) {
+	if !p.takeEarly(bs, now) {
+		p.sched.add(bs, now)
 	}
 }
 
-func (r push) forget(bs *batchState) {
+func (p *push) start(now time.Time) {
+	p.sched.promoteDue(now)
+	p.giveUpBacklog(now)
+	p.startAttempts(now)
+	if len(p.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
+		p.run.startReads(now)
+	}
+}
+
+func (p *push) nextStart() time.Time {
+	if len(p.sched.waiting) == 0 {
+		return p.wakeAt
+	}
+	return earliest(p.wakeAt, p.sched.waiting[0].due)
+}
+
+func (p *push) everySecond(now time.Time) {
+	p.holds.expire(now)
+	p.failures.watch(now, p.run.deps.Target.Status())
+}
+
+func (p *push) committed(rep report) {
+	switch {
+	case rep.kind == delivery.Attempted:
+		rep.bs.announced = true
+		p.launch(rep.bs, "")
+	case rep.kind.Final():
+		p.finishReported(rep.bs)
+	}
+}
+
+// stop drops the at-most-once announcements that are not proposed yet.
+func (p *push) stop(now time.Time) {
+	for _, bs := range p.run.outbox.dropAnnouncements() {
+		bs.permit.End(now, target.Sent{})
+		p.sched.release(bs)
+	}
+}
+
+func (p *push) forget(bs *batchState) {
 	if bs.backlog {
 		bs.backlog = false
-		r.givingUp--
+		p.givingUp--
 	}
-	r.setLimited(bs, false)
+	p.setLimited(bs, false)
 }
 
-func (r push) deferred() int { return len(r.sched.waiting) + r.sched.again.len() }
+func (p *push) deferred() int { return len(p.sched.waiting) + p.sched.again.len() }
 
-func (r push) describe(s *Status, now time.Time) {
-	t, clusterNow := r.deps.Target.Status(), r.cfg.Now()
-	inCluster := func(local time.Time) time.Time {
-		if local.IsZero() {
-			return local
-		}
-		return clusterNow.Add(local.Sub(now))
-	}
-	s.LastSuccess, s.FailingSince, s.Down = inCluster(t.LastOK), inCluster(t.FailingSince), t.Open && now.Sub(t.OpenSince) >= downAfter
-	s.InFlight, s.Retrying, s.Limited, s.Pace = r.sched.inFlight, r.deferred(), r.limited, t.Pace
-	if f := t.LastFailure; !f.At.IsZero() {
-		f.At, f.Reason = inCluster(f.At), oneLine(f.Reason)
-		s.LastFailure = &f
-	} else if !r.inherited.At.IsZero() {
-		s.LastFailure = new(r.inherited)
-	}
-	if next := r.nextAttempt(t.ProbeAt); next.After(now) {
-		s.NextAttempt = inCluster(next)
-	}
+func (p *push) waiting() waitCounts {
+	return waitCounts{untried: p.sched.first.len(), deferred: p.deferred(), scheduled: len(p.sched.waiting), limited: p.limited}
 }
-
-func (push) mustRead() bool { return false }

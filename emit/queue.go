@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"penstock/event"
 	"penstock/internal/mutant"
+	"penstock/internal/spec"
 )
 
 // QueueDeps are the further dependencies of a queue's Run. They must be safe for concurrent use.
@@ -86,7 +88,7 @@ func (c *Control) Receive(ctx context.Context, q Receive) ([]Received, error) {
 			return false
 		}
 		var err error
-		deps = p.deps.Queue
+		deps = p.run.deps.Queue
 		if got, err = p.receive(q, now); len(got) > 0 {
 			p.confirm(c)
 		} else {
@@ -183,7 +185,7 @@ func (c *Control) AwaitReady(ctx context.Context, node string) bool {
 func (c *Control) ask(ctx context.Context, about []Settlement, try func(*pull, *call, time.Time) bool) error {
 	asked := &call{ctx: ctx, began: time.Now(), about: about, try: try, answer: make(chan error, 1)}
 	err := c.call(ctx, func(r *runner) {
-		if p, ok := r.starter.(*pull); ok {
+		if p, ok := r.mode.(*pull); ok {
 			p.calls = append(p.calls, asked)
 		} else {
 			asked.answer <- ErrNotServing // the emitter has only just become a queue
@@ -204,4 +206,14 @@ func (c *Control) ask(ctx context.Context, about []Settlement, try func(*pull, *
 	default:
 		return ErrNotServing
 	}
+}
+
+// DelayOf returns the time after its commit for which a queue keeps an event from the workers.
+func DelayOf(e *event.Event, q *spec.Queue, order spec.Order) time.Duration {
+	own, ok := e.Extension(event.ExtensionDelay)
+	if !ok || order != spec.OrderNone {
+		return q.Delay.Duration()
+	}
+	seconds, _ := strconv.Atoi(own) // only nodes write it
+	return time.Duration(seconds) * time.Second
 }

@@ -28,7 +28,7 @@ func TestAQueueReadsPastEventsThatHaveUsedUpTheirAttempts(t *testing.T) {
 	for state, readsOn := range map[messageState]bool{spent: true, ready: false} {
 		r := newHarness(t).idleRunner(config())
 		p := newPull(r)
-		r.starter, r.cfg.MaxWaiting = p, 100
+		r.mode, r.cfg.MaxWaiting = p, 100
 		r.waiting, p.counts[state] = 100, 100
 		require.Equal(t, readsOn, r.hasRoom())
 	}

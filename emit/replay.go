@@ -33,7 +33,7 @@ type Replay struct {
 	deps     Deps
 	attempts context.Context // its end cuts off the running attempts
 	order    *replayOrder    // Replays that may meet at a lane share it
-	slots    *slots
+	slots    *replaySlots
 	rate     *rate.Limiter // of events; nil without a limit
 	scan     time.Duration // the interval of scheduled replays
 
@@ -73,7 +73,7 @@ func newReplay(attempts context.Context, kind target.Kind, cfg Config, deps Deps
 	rule := replayRules[kind]
 	return &Replay{
 		kind: kind, rule: rule, cfg: cfg, deps: deps, attempts: attempts, blocked: map[uint64]string{},
-		order: new(replayOrder), slots: &slots{size: cmp.Or(rule.parallel, cfg.Emitter.Concurrency/2, 1)},
+		order: new(replayOrder), slots: &replaySlots{size: cmp.Or(rule.parallel, cfg.Emitter.Concurrency/2, 1)},
 	}
 }
 

@@ -68,7 +68,7 @@ type Replayer struct {
 	open, attempts context.Context // attempts start until open ends, and run until attempts ends
 	stop, cutOff   context.CancelFunc
 	order          replayOrder // of all replays to the emitter's own destination
-	slots          slots       // of those among them that are by id
+	slots          replaySlots // of those among them that are by id
 
 	mu      sync.Mutex // orders the end of open and additions to running
 	running sync.WaitGroup
@@ -91,7 +91,7 @@ func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Repla
 	r := &Replayer{
 		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:   logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		emits: ctx, slots: slots{size: replayRules[target.Manual].parallel},
+		emits: ctx, slots: replaySlots{size: replayRules[target.Manual].parallel},
 	}
 	r.attempts, r.cutOff = context.WithCancel(context.WithoutCancel(ctx))
 	r.open, r.stop = context.WithCancel(r.attempts)

@@ -205,7 +205,9 @@ func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAHeldKey(t *testing.T) {
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
 		go r.scan(t.Context(), 0)
 		question := <-w.control.calls // the scan has its turn
-		time.AfterFunc(time.Second, func() { question(&runner{cfg: r.cfg.Config, holds: keyHolds{1: time.Now().Add(time.Hour)}}) })
+		time.AfterFunc(time.Second, func() {
+			question(&runner{cfg: r.cfg.Config, mode: &push{holds: keyHolds{1: time.Now().Add(time.Hour)}}})
+		})
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
 		require.NoError(t, err)
 		require.Equal(t, []ReplayState{ReplayDelivered}, states(all))

@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// slots is a semaphore that serves the oldest batch first. In order of arrival, the batch at the cursor could wait
+// replaySlots is a semaphore that serves the oldest batch first. In order of arrival, the batch at the cursor could wait
 // behind the whole window of a job, and a failover would repeat all of that.
-type slots struct {
+type replaySlots struct {
 	size int
 
 	mu      sync.Mutex
@@ -22,7 +22,7 @@ type waiter struct {
 }
 
 // acquire needs no context, because every holder releases its slot soon after the Replay's context ends.
-func (s *slots) acquire(seq uint64) {
+func (s *replaySlots) acquire(seq uint64) {
 	s.mu.Lock()
 	if s.used < s.size {
 		s.used++
@@ -36,7 +36,7 @@ func (s *slots) acquire(seq uint64) {
 	<-w.ready
 }
 
-func (s *slots) release() {
+func (s *replaySlots) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.waiting) == 0 {

@@ -72,7 +72,8 @@ func (r *runner) hasRoom() bool {
 	if used < min(ownRoom+r.loan.size, r.cfg.MaxWaiting) {
 		return true
 	}
-	pastFailures := r.sched.first.len() == 0 && 2*(r.starter.deferred()+r.behindStuck) >= r.waiting
+	waiting := r.mode.waiting()
+	pastFailures := waiting.untried == 0 && 2*(waiting.deferred+r.behindStuck) >= r.waiting
 	switch {
 	case !pastFailures && r.waiting >= r.cfg.MaxWaiting:
 		return false
@@ -88,7 +89,7 @@ func (r *runner) hasRoom() bool {
 	return false
 }
 
-func (r *runner) roomUsed() int { return r.waiting + len(r.delays.heap)/delaysPerBatch }
+func (r *runner) roomUsed() int { return r.waiting + r.delays.asBatches() }
 
 // returnRoom gives back the steps that the Run does not use, except one.
 func (r *runner) returnRoom() {

@@ -23,8 +23,8 @@ func TestARunGoesBeyondItsLimitOnlyIfHalfOfItsBatchesFailAndNoneIsReady(t *testi
 		"one is ready":    {12, 1, 2, 3, 1, false},
 	} {
 		r := newHarness(t).idleRunner(config())
-		r.sched = *scheduleOf(c.ready, c.due)
-		r.cfg.MaxWaiting, r.waiting, r.behindStuck, r.sched.waiting = 12, c.waiting, c.behind, make(retryHeap, c.later)
+		r.push().sched = *scheduleOf(c.ready, c.due)
+		r.cfg.MaxWaiting, r.waiting, r.behindStuck, r.push().sched.waiting = 12, c.waiting, c.behind, make(retryHeap, c.later)
 		require.Equal(t, c.want, r.hasRoom(), name)
 	}
 }
@@ -67,7 +67,7 @@ func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenRoomIsShort(t *test
 		"small on a full node":    {func(r *runner, _ *Batch) { shortRoom(r, ownRoom/2-1) }, false},
 		"a short lane":            {func(r *runner, _ *Batch) { r.lanes.byKey[7] = r.lanes.byKey[7][:spillLane-1] }, false},
 		"a slow key":              {func(r *runner, _ *Batch) { r.admitted.front().attempts = 0 }, false},
-		"a slow key of a queue":   {func(r *runner, _ *Batch) { r.admitted.front().attempts, r.cfg.Emitter.Queue = 0, new(spec.Queue) }, true},
+		"a slow key of a queue":   {func(r *runner, _ *Batch) { r.admitted.front().attempts, r.mode = 0, newPull(r) }, true},
 		"several events":          {func(_ *runner, b *Batch) { b.Last++ }, false},
 		"too many keys":           {func(r *runner, _ *Batch) { otherKeys(r, spillKeys) }, false},
 		"too many batches":        {func(r *runner, _ *Batch) { r.spill.count = spillBatches }, false},

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"time"
 
-	"penstock/internal/delivery"
 	"penstock/internal/loop"
 )
 
@@ -47,6 +46,7 @@ type runner struct {
 	deps  Deps
 	meter *meter
 	log   *slog.Logger
+	mode  mode
 
 	reader  *reader
 	outbox  *outbox
@@ -58,7 +58,8 @@ type runner struct {
 	writeCtx   context.Context // of proposals and dead letters
 	stopWrites context.CancelFunc
 	attempts   *loop.Workers
-	results    chan attemptDone
+	results    chan func() // see background
+	slots      slots
 
 	// the unresolved batches
 	admitted fifo[*batchState] // in log order, starting with the oldest unresolved
@@ -69,29 +70,13 @@ type runner struct {
 	window   uint64 // the last result of Config.Window
 	ahead    uint64 // the window must reach this sequence number before reading resumes
 
-	// the choice of the next attempt
-	starter     starter
+	// their order
 	lanes       *lanes
-	sched       schedule
-	wakeAt      time.Time // when the starter wants its next turn; zero if no timer is needed
-	joinLimit   int       // the most batches in one attempt, if the sink joins them
-	holds       keyHolds
-	limited     int                  // batches with limited set
 	stuck       map[*batchState]bool // have failed, and are in a lane
 	behindStuck int                  // batches behind them, counted every second
-	requested   fifo[*batchState]    // by operators, waiting for a slot
-	inherited   delivery.Attempt     // the latest failure that earlier Runs have left to this one, for Status
-	hurryUntil  time.Time            // see Control.RetryAll
-
-	// giving up without an attempt
-	anyFailed bool      // an attempt of this Run failed
-	givingUp  int       // batches with backlog set
-	backlogAt time.Time // no backlog is given up before
-	outage    outage
 
 	began     time.Time
 	leaseLost bool
-	failures  failureLog
 	lagAt     time.Time
 	stop      stopState
 }
@@ -103,17 +88,15 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	}
 	r := &runner{
 		cfg: cfg, deps: deps, began: time.Now(),
-		meter:     newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
-		log:       logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		memory:    memory{limit: cfg.MemoryBytes},
-		attempts:  loop.NewWorkers(min(cfg.Emitter.Concurrency, 16)),
-		results:   make(chan attemptDone, cfg.Emitter.Concurrency),
-		lanes:     newLanes(cfg.Order),
-		sched:     schedule{slots: cfg.Emitter.Concurrency},
-		spill:     spill{byKey: map[uint64]*fifo[uint64]{}},
-		holds:     keyHolds{},
-		joinLimit: 1,
-		stuck:     map[*batchState]bool{},
+		meter:    newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
+		log:      logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
+		memory:   memory{limit: cfg.MemoryBytes},
+		attempts: loop.NewWorkers(min(cfg.Emitter.Concurrency, 16)),
+		results:  make(chan func(), cfg.Emitter.Concurrency),
+		lanes:    newLanes(cfg.Order),
+		slots:    slots{size: cfg.Emitter.Concurrency},
+		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
+		stuck:    map[*batchState]bool{},
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
@@ -121,10 +104,11 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	if deps.Room == nil {
 		r.deps.Room = NewRoom(RoomSize)
 	}
-	if r.starter = (push{r}); cfg.Emitter.Queue != nil {
-		r.starter = newPull(r)
+	if cfg.Emitter.Queue != nil {
+		r.mode = newPull(r)
+	} else {
+		r.mode = newPush(r)
 	}
-	r.failures.log = r.log
 	r.reader = newReader(ctx, deps.Source, r.log)
 	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
 	r.letters = newLetterWriter(&r.cfg, deps.DeadLetters, r.log)
@@ -168,8 +152,8 @@ func (r *runner) loop(ctx context.Context) error {
 			}
 		case call := <-r.deps.Control.calls:
 			call(r)
-		case d := <-r.results:
-			r.onAttempt(d)
+		case then := <-r.results:
+			then()
 		case err := <-r.outbox.done:
 			if errors.Is(err, ErrStaleEpoch) {
 				return ErrStaleEpoch
@@ -187,9 +171,15 @@ func (r *runner) loop(ctx context.Context) error {
 func (r *runner) startDue(now time.Time) {
 	r.everySecond(now)
 	r.startReads(now)
-	r.starter.start(now)
+	r.mode.start(now)
 	r.letters.flush(r.writeCtx, now)
 	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
+}
+
+// background calls work in another goroutine, and then its result in the loop, unless the Run has ended. The caller must
+// hold a slot until then, so that the send never blocks.
+func (r *runner) background(work func() (then func())) {
+	r.attempts.Go(func() { r.results <- work() })
 }
 
 // leasePoll is how often an expired lease is checked, because nothing signals its renewal.
@@ -224,9 +214,6 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	if r.leaseLost {
 		sooner(now.Add(leasePoll))
 	}
-	if len(r.sched.waiting) > 0 {
-		sooner(r.sched.waiting[0].due)
-	}
 	if at, ok := r.outbox.due(); ok {
 		sooner(at)
 	}
@@ -239,13 +226,21 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	if r.reader.notBefore.After(now) {
 		sooner(r.reader.notBefore)
 	}
-	if !r.wakeAt.IsZero() {
-		sooner(r.wakeAt)
+	if at := r.mode.nextStart(); !at.IsZero() {
+		sooner(at)
 	}
 	if r.stop.stopping {
 		sooner(r.stop.next(now))
 	}
 	return max(0, next.Sub(now))
+}
+
+// earliest returns the earlier time. Zero stands for never.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }
 
 // visitEvery returns the pause between two visits to n batches. It grows with n, which bounds their cost.
@@ -256,17 +251,17 @@ func (r *runner) everySecond(now time.Time) {
 	if now.Before(r.lagAt) {
 		return
 	}
-	r.lagAt = now.Add(visitEvery(len(r.stuck) + len(r.delays.heap)/delaysPerBatch))
+	r.lagAt = now.Add(visitEvery(len(r.stuck) + r.delays.asBatches()))
 	r.delays.findOldest()
-	r.holds.expire(now)
+	r.mode.everySecond(now)
 	r.dropDiscarded()
 	r.returnRoom()
 	parked, behind, stuckFor := r.stuckTotals()
 	r.behindStuck = behind
 	status := r.deps.Target.Status()
-	r.failures.watch(now, status)
-	r.meter.waits(r.limited, status.Pace, stuckFor, r.loan.refused)
-	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.letters.held, status.Open)
+	waiting := r.mode.waiting()
+	r.meter.waits(waiting.limited, status.Pace, stuckFor, r.loan.refused)
+	r.meter.gauges(r.slots.used, waiting.scheduled, parked, r.letters.held, status.Open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())
 	}
@@ -278,4 +273,9 @@ func pause(lo, hi time.Duration, failures int) time.Duration {
 		lo *= 2
 	}
 	return min(lo, hi)
+}
+
+// mayStart reports whether the runner may start new attempts.
+func (r *runner) mayStart() bool {
+	return !r.leaseLost && !r.stop.stopping && !r.letters.blocks()
 }

@@ -12,9 +12,7 @@ type schedule struct {
 	first, again fifo[*batchState]
 	waiting      retryHeap
 
-	slots            int
-	inFlight         int
-	retriesInFlight  int
+	slots            *slots
 	lastPickWasRetry bool
 	owed             int // first attempts that go before the next retry
 	oldestFailed     int // first attempts from the head of their queue, in a row
@@ -40,7 +38,7 @@ func (s *schedule) searching() bool { return s.oldestFailed >= burstFailures }
 func (s *schedule) learn(bs *batchState, failed bool) {
 	switch {
 	case bs.attempts > 0 && failed:
-		s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots) // first attempts go ahead
+		s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots.size) // first attempts go ahead
 		if s.retriesFailed++; s.retriesFailed%2 == 1 {
 			s.preferNewestRetry()
 		}
@@ -106,7 +104,7 @@ func (s *schedule) promoteDue(now time.Time) {
 }
 
 // ready reports whether a slot is free and a batch is waiting for it.
-func (s *schedule) ready() bool { return s.inFlight < s.slots && s.first.len()+s.again.len() > 0 }
+func (s *schedule) ready() bool { return s.slots.anyFree() && s.first.len()+s.again.len() > 0 }
 
 // next reports whether it is the turn of a retry. The two queues take turns while the retries succeed.
 func (s *schedule) next() (retry bool) {
@@ -117,7 +115,7 @@ func (s *schedule) next() (retry bool) {
 // the others are idle, because an attempt that hangs cannot give its slot back.
 func (s *schedule) offers(retry bool) bool {
 	if retry {
-		return s.again.len() > 0 && s.retriesInFlight < max(1, s.slots/2)
+		return s.again.len() > 0 && s.slots.retries < max(1, s.slots.size/2)
 	}
 	return s.first.len() > 0
 }
@@ -162,13 +160,13 @@ func (s *schedule) pick(retry bool) *batchState {
 	bs := s.pop(retry)
 	switch {
 	case retry:
-		s.retriesInFlight++
+		s.slots.retries++
 	case bs.origin == oldest:
 		s.owed, s.sinceOldest = max(0, s.owed-1), 0
 	default:
 		s.owed, s.sinceOldest = max(0, s.owed-1), s.sinceOldest+1
 	}
-	s.inFlight++
+	s.slots.used++
 	s.lastPickWasRetry = retry
 	bs.retry = retry
 	return bs
@@ -176,9 +174,9 @@ func (s *schedule) pick(retry bool) *batchState {
 
 // release frees the slot of bs.
 func (s *schedule) release(bs *batchState) {
-	s.inFlight--
+	s.slots.used--
 	if bs.retry {
-		s.retriesInFlight--
+		s.slots.retries--
 		bs.retry = false
 	}
 }

@@ -53,7 +53,7 @@ func TestAQueueBehavesAsASliceAndGivesItsMemoryBack(t *testing.T) {
 }
 
 func scheduleOf(firsts, retries int) *schedule {
-	s := &schedule{slots: 2}
+	s := &schedule{slots: &slots{size: 2}}
 	for i := range retries + firsts {
 		s.add(&batchState{first: uint64(i + 1), attempts: map[bool]uint32{true: 1}[i < retries]}, time.Time{})
 	}
@@ -97,7 +97,7 @@ func TestASearchFindsAllGoodEventsBetweenTwoBurstsOfFailingOnes(t *testing.T) {
 }
 
 func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
-	s, now := &schedule{}, time.Now()
+	s, now := &schedule{slots: new(slots)}, time.Now()
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(40) {
 		s.add(&batchState{first: uint64(i), attempts: 1, due: now.Add(time.Duration(1 + i/4))}, now)
 	}
@@ -108,12 +108,12 @@ func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
 		got = append(got, bs.first)
 	}
 	require.Equal(t, []uint64{1, 2, 4, 5, 7, 8, 10, 11, 13, 14, 16, 17, 19, 20, 22, 23}, got)
-	require.Equal(t, len(got), s.inFlight)
+	require.Equal(t, len(got), s.slots.used)
 }
 
 func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {
 	for removed := range uint64(20) {
-		s, now := &schedule{slots: 2}, time.Now()
+		s, now := &schedule{slots: &slots{size: 2}}, time.Now()
 		s.add(&batchState{attempts: 1}, now)
 		for _, i := range rand.New(rand.NewPCG(removed, 2)).Perm(19) {
 			s.add(&batchState{first: uint64(i + 1), attempts: 1, due: now.Add(time.Duration(i + 1))}, now)
@@ -128,7 +128,7 @@ func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {
 }
 
 func TestAfterAFailedRetryTheNewestEventGoesNextWhereverItWaits(t *testing.T) {
-	s := &schedule{slots: 2}
+	s := &schedule{slots: &slots{size: 2}}
 	for _, first := range []uint64{1, 2, 9, 3} {
 		s.add(&batchState{first: first, attempts: 1}, time.Time{})
 	}

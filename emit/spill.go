@@ -44,8 +44,7 @@ func (r *runner) trySpill(b *Batch) bool {
 	key := commonKey(r.cfg.Order, b.Deliveries)
 	if r.spill.byKey[key] == nil {
 		lane := r.lanes.byKey[key]
-		// A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried the head.
-		merelySlow := len(lane) > 0 && lane[0].attempts == 0 && r.cfg.Emitter.Queue == nil
+		merelySlow := len(lane) > 0 && !r.mode.mayBeStuck(lane[0])
 		// Larger batches mix keys, and would stop at mustAwaitSpill.
 		if !crowded || !r.backedUp(key) || merelySlow || len(r.spill.byKey) == spillKeys || b.Several() {
 			return false
@@ -60,7 +59,7 @@ func (r *runner) trySpill(b *Batch) bool {
 // backedUp reports whether a further batch with this key would only wait.
 func (r *runner) backedUp(key uint64) bool {
 	if r.cfg.Order == spec.OrderNone {
-		_, held := r.holds[key]
+		_, held := r.mode.heldUntil(key)
 		return held
 	}
 	return len(r.lanes.byKey[key]) >= spillLane

@@ -44,11 +44,11 @@ func (c *Control) Status(ctx context.Context) (Status, error) {
 
 func (r *runner) status(now time.Time) Status {
 	s := Status{RunsFor: now.Sub(r.began), OutOfRoom: r.loan.refused, Latencies: r.meter.latencies()}
-	r.starter.describe(&s, now)
+	r.mode.describe(&s, now)
 	if r.admitted.len() > 0 {
 		s.Oldest = time.Unix(0, r.admitted.front().accepted)
 	}
-	if delayed := time.Unix(0, r.delays.oldest.accepted); len(r.delays.heap) > 0 && (s.Oldest.IsZero() || delayed.Before(s.Oldest)) {
+	if delayed := time.Unix(0, r.delays.oldest.accepted); r.delays.len() > 0 && (s.Oldest.IsZero() || delayed.Before(s.Oldest)) {
 		s.Oldest = delayed
 	}
 	switch {
@@ -60,20 +60,6 @@ func (r *runner) status(now time.Time) Status {
 	return s
 }
 
-// nextAttempt returns the local time at which a waiting batch is tried. A probe needs a batch that is due.
-func (r *runner) nextAttempt(probeAt time.Time) time.Time {
-	if r.sched.again.len()+r.sched.first.len() == 0 && len(r.sched.waiting) > 0 && r.sched.waiting[0].due.After(probeAt) {
-		return r.sched.waiting[0].due
-	}
-	if r.wakeAt.After(probeAt) { // the emitter's rate
-		return r.wakeAt
-	}
-	return probeAt
-}
-
-// hurryFor is how long after RetryAll a successful retry ends the waits of the other retries.
-const hurryFor = time.Minute
-
 // RetryAll ends waits, because an operator says that the destination is mended. It returns the number of stuck batches
 // that are now due, and whether the breaker was open.
 //
@@ -83,36 +69,13 @@ func (c *Control) RetryAll(ctx context.Context) (stuck int, probe bool, err erro
 	done := make(chan struct{})
 	err = c.call(ctx, func(r *runner) {
 		defer close(done)
-		now, others := time.Now(), 0
-		probe, r.hurryUntil = r.deps.Target.ProbeNow(now), now.Add(hurryFor)
-		r.hurry(now, func(bs *batchState) bool {
-			if r.stuck[bs] {
-				stuck++
-				return true
-			}
-			others++
-			return others == 1
-		})
+		now := time.Now()
+		probe = r.deps.Target.ProbeNow(now)
+		stuck = r.mode.retryAll(now)
 	})
 	if err != nil {
 		return 0, false, err
 	}
 	<-done
 	return stuck, probe, nil
-}
-
-// hurryRest follows the success of a batch that had failed. A new event proves nothing about those.
-func (r *runner) hurryRest(now time.Time) {
-	if now.Before(r.hurryUntil) {
-		r.hurryUntil = time.Time{}
-		r.hurry(now, func(*batchState) bool { return true })
-	}
-}
-
-// hurry makes the chosen retries due.
-func (r *runner) hurry(now time.Time, chosen func(*batchState) bool) {
-	for _, bs := range r.sched.remove(func(bs *batchState) bool { return bs.attempts > 0 && !bs.limited && chosen(bs) }) {
-		bs.due = time.Time{}
-		r.sched.add(bs, now)
-	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"penstock/emit/target"
 	"penstock/internal/delivery"
 )
 
@@ -50,14 +49,11 @@ func (s *stopState) within(now time.Time, grace, drain time.Duration) {
 	}
 }
 
-// beginStop stops new reads and attempts, and drops at-most-once announcements not yet proposed.
+// beginStop stops new reads and attempts.
 func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	r.stop.stopping = true
 	r.stop.within(now, grace, r.cfg.Drain)
-	for _, bs := range r.outbox.dropAnnouncements() {
-		bs.permit.End(now, target.Sent{})
-		r.sched.release(bs)
-	}
+	r.mode.stop(now)
 }
 
 // drained reports whether the loop may exit, and with which error.
@@ -67,7 +63,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 		r.cutOff()
 	}
 	r.reportUnwritten()
-	busy := r.sched.inFlight > 0 && now.Before(r.stop.leaveAt)
+	busy := r.slots.used > 0 && now.Before(r.stop.leaveAt)
 	if !busy && r.letters.unwritten() == 0 && r.outbox.empty() {
 		return true, nil
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/foreign"
 )
@@ -74,10 +73,11 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		own = &batchState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
 	status := r.deps.Target.Status()
+	heldUntil, _ := r.mode.heldUntil(own.key)
 	w := Waiting{
-		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(status.ReplaysAt)),
+		KeyHeld: max(0, time.Until(heldUntil)), ReplaysHeld: max(0, time.Until(status.ReplaysAt)),
 		Pace: status.Pace, BreakerOpen: status.Open, OutOfRoom: r.loan.refused,
-		LastFailure: r.failures.reason, Held: r.letters.cause,
+		LastFailure: r.mode.lastFailure(), Held: r.letters.cause,
 	}
 	w.Failures = slices.Clone(own.history)
 	head := own
@@ -94,7 +94,11 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 // returns 0 without a Run.
 func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration {
 	until := make(chan time.Time, 1)
-	if c == nil || c.call(ctx, func(r *runner) { until <- r.holds[commonKey(r.cfg.Order, deliveries)] }) != nil {
+	ask := func(r *runner) {
+		end, _ := r.mode.heldUntil(commonKey(r.cfg.Order, deliveries))
+		until <- end
+	}
+	if c == nil || c.call(ctx, ask) != nil {
 		return 0
 	}
 	return max(0, time.Until(<-until))
@@ -131,37 +135,11 @@ func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
 	switch {
 	case !r.stuck[bs] || bs.blocked > 0 || !r.mayStart():
 		answer <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
-	case len(r.sched.remove(func(queued *batchState) bool { return queued == bs })) == 0:
+	case len(r.mode.withdraw(func(queued *batchState) bool { return queued == bs })) == 0:
 		answer <- ReplayStatus{State: ReplayInProgress}
 	default:
 		bs.operator = answer
-		r.requested.push(bs)
-	}
-}
-
-// startRequested gives free slots to the attempts that operators have asked for.
-func (r *runner) startRequested(now time.Time) {
-	for r.requested.len() > 0 && r.mayStart() && r.sched.inFlight < r.sched.slots && !r.exceedsMemory(r.requested.front()) {
-		r.sched.inFlight++
-		bs := r.requested.pop()
-		bs.permit, _ = r.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
-		r.launch(bs, "")
-	}
-}
-
-// onRequested ends an attempt that an operator asked for. After a success, finish answers.
-func (r *runner) onRequested(d *attemptDone) {
-	switch {
-	case d.gone:
-		d.bs.answer(ReplayResolved, "")
-	case d.sent.Fate == target.CutOff:
-		d.bs.answer(ReplayUnknown, "interrupted; look up the event with penstock explain")
-	case d.sent.Fate != target.Answered:
-		d.bs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
-	case d.sent.OK:
-		delete(r.holds, d.bs.key)
-	default:
-		d.bs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
+		r.mode.retryNow(bs)
 	}
 }
 
@@ -173,16 +151,6 @@ func (bs *batchState) answer(state ReplayState, detail string) {
 	}
 }
 
-// plan returns the next attempt at bs, which has failed and is in its lanes, and notes whether bs is stuck.
-func (r *runner) plan(bs *batchState, class delivery.Class, asked time.Duration) NextAttempt {
-	next := Next(r.cfg.Emitter.Retry, bs.seed, bs.tried(class), r.parks(bs), asked)
-	if bs.keys != nil {
-		r.stuck[bs] = true
-	}
-	bs.parked = next.Parked
-	return next
-}
-
 // dropDiscarded frees the lanes of the stuck batches that an operator has discarded. One with a running
 // attempt waits for a later call, so that its successor cannot overtake it.
 func (r *runner) dropDiscarded() {
@@ -192,7 +160,7 @@ func (r *runner) dropDiscarded() {
 	discarded := func(bs *batchState) bool {
 		return bs.attempts > 0 && bs.keys != nil && r.cfg.Resolved(bs.first, bs.last)
 	}
-	for _, bs := range r.sched.remove(discarded) {
+	for _, bs := range r.mode.withdraw(discarded) {
 		r.finish(bs)
 	}
 }
@@ -211,4 +179,10 @@ func (r *runner) stuckTotals() (parked, behind int, longest time.Duration) {
 		longest = max(longest, now.Sub(bs.firstFailed)-bs.paused)
 	}
 	return parked, behind, longest
+}
+
+// parks reports whether bs blocks its lanes instead of becoming a dead letter. Poison is never parked,
+// because waiting cannot help it.
+func (r *runner) parks(bs *batchState) bool {
+	return bs.keys != nil && r.cfg.OnKeyFailure == "park"
 }

@@ -1,0 +1,72 @@
+package emit
+
+import "time"
+
+// mode is the part of a Run that starts attempts. push sends batches to a sink (push.go), and pull leases them to the
+// workers of a queue (pull.go). Reading, lanes, outcomes and dead letters are the runner's, and the same for both.
+//
+// A mode owns its fields, and the runner reaches it only through these methods. The loop goroutine calls them all.
+type mode interface {
+	readPolicy
+	batchSteps
+	operatorActions
+}
+
+// readPolicy tells the runner how far to read, and what to set aside.
+type readPolicy interface {
+	// wantsMore reports whether the runner should read further batches.
+	wantsMore() bool
+	// mustRead reports whether a caller waits for a batch that has not been read yet.
+	mustRead() bool
+	// delayOf returns how long after its commit b must wait. ok is false if b never waits among the delays.
+	delayOf(b *Batch) (delay time.Duration, ok bool)
+	// mayBeStuck reports whether the lane that begins with head may be blocked for long.
+	mayBeStuck(head *batchState) bool
+	// heldUntil returns the end of the destination's rate limit on a key. listed stays true a little longer.
+	heldUntil(key uint64) (until time.Time, listed bool)
+	waiting() waitCounts
+}
+
+// waitCounts are the numbers of batches that wait with a mode. They overlap.
+type waitCounts struct {
+	untried   int // are free of their lanes, and wait for the mode to start them for the first time
+	deferred  int // wait because of an earlier attempt
+	scheduled int // are not due yet, or parked
+	limited   int // their last attempt was rate-limited
+}
+
+// batchSteps takes a batch from its read to the commit of its final outcome.
+type batchSteps interface {
+	// enter takes a batch that the runner has begun to track, and puts it into its lanes.
+	enter(bs *batchState, prior Prior)
+	// unblock is called when a batch that had to wait has reached the head of all its lanes.
+	unblock(bs *batchState, now time.Time)
+	// start starts the attempts that are due.
+	start(now time.Time)
+	// nextStart returns when time alone makes more attempts due, or zero.
+	nextStart() time.Time
+	// everySecond does the work that nothing signals.
+	everySecond(now time.Time)
+	// writeFailed may take back dead letters that could not be written. It returns the others, which hold the emitter.
+	writeFailed(letters []unwrittenLetter) (others []unwrittenLetter)
+	// committed is called when a report is in the log. After a final outcome, the mode calls runner.finish.
+	committed(rep report)
+	// forget is called by runner.finish.
+	forget(bs *batchState)
+	// stop is called once, when the shutdown begins.
+	stop(now time.Time)
+}
+
+// operatorActions serves the methods of Control.
+type operatorActions interface {
+	// withdraw removes and returns the matching batches that wait for a further attempt. Running ones are not among them.
+	withdraw(match func(*batchState) bool) []*batchState
+	// retryNow takes back a withdrawn batch, whose operator waits for its attempt.
+	retryNow(bs *batchState)
+	// retryAll ends the waits as Control.RetryAll says, and returns the number of stuck batches that are now due.
+	retryAll(now time.Time) (stuck int)
+	// describe completes the runner's status.
+	describe(s *Status, now time.Time)
+	// lastFailure returns the reason of the latest failed attempt at a destination, or "".
+	lastFailure() string
+}

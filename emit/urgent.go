@@ -1,0 +1,70 @@
+package emit
+
+import (
+	"time"
+
+	"penstock/emit/target"
+)
+
+func (p *push) withdraw(match func(*batchState) bool) []*batchState { return p.sched.remove(match) }
+
+func (p *push) retryNow(bs *batchState) { p.requested.push(bs) }
+
+// startRequested gives free slots to the attempts that operators have asked for.
+func (p *push) startRequested(now time.Time) {
+	for p.requested.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.requested.front()) {
+		p.run.slots.used++
+		bs := p.requested.pop()
+		bs.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
+		p.launch(bs, "")
+	}
+}
+
+// onRequested ends an attempt that an operator asked for. After a success, finish answers.
+func (p *push) onRequested(d *attemptDone) {
+	switch {
+	case d.gone:
+		d.bs.answer(ReplayResolved, "")
+	case d.sent.Fate == target.CutOff:
+		d.bs.answer(ReplayUnknown, "interrupted; look up the event with penstock explain")
+	case d.sent.Fate != target.Answered:
+		d.bs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
+	case d.sent.OK:
+		delete(p.holds, d.bs.key)
+	default:
+		d.bs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
+	}
+}
+
+// hurryFor is how long after RetryAll a successful retry ends the waits of the other retries.
+const hurryFor = time.Minute
+
+func (p *push) retryAll(now time.Time) (stuck int) {
+	p.hurryUntil = now.Add(hurryFor)
+	others := 0
+	p.hurry(now, func(bs *batchState) bool {
+		if p.run.stuck[bs] {
+			stuck++
+			return true
+		}
+		others++
+		return others == 1
+	})
+	return stuck
+}
+
+// hurryRest follows the success of a batch that had failed. A new event proves nothing about those.
+func (p *push) hurryRest(now time.Time) {
+	if now.Before(p.hurryUntil) {
+		p.hurryUntil = time.Time{}
+		p.hurry(now, func(*batchState) bool { return true })
+	}
+}
+
+// hurry makes the chosen retries due.
+func (p *push) hurry(now time.Time, chosen func(*batchState) bool) {
+	for _, bs := range p.sched.remove(func(bs *batchState) bool { return bs.attempts > 0 && !bs.limited && chosen(bs) }) {
+		bs.due = time.Time{}
+		p.sched.add(bs, now)
+	}
+}
