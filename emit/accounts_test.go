@@ -36,7 +36,7 @@ func (r *runner) counts() counts {
 func (r *runner) recount() (c counts) {
 	one := map[bool]int{true: 1}
 	for _, bs := range r.admitted.all() {
-		c.waiting, c.limited, c.givingUp, c.retries = c.waiting+one[!bs.done], c.limited+one[bs.limited], c.givingUp+one[bs.backlog], c.retries+one[bs.retry]
+		c.waiting, c.limited, c.givingUp, c.retries = c.waiting+one[bs.phase != phaseFinished], c.limited+one[bs.pushed.limited], c.givingUp+one[bs.phase == phaseGivingUp], c.retries+one[bs.phase == phaseRetrying]
 		c.loaded, c.reloading = c.loaded+weight(bs.deliveries), c.reloading+bs.reserved
 		for _, a := range bs.history {
 			c.remembered += attemptBytes(a)
@@ -128,8 +128,8 @@ func (r *runner) checkBounds(t *testing.T, seed int) {
 	assert.Equal(t, r.recount(), got, "seed %d", seed)
 	assert.LessOrEqual(t, got.loaded+got.reloading, r.cfg.MemoryBytes+2*weight(make([]Delivery, 4)), "seed %d", seed)
 	assert.LessOrEqual(t, r.slots.used, r.slots.size, "seed %d", seed)
-	assert.True(t, slices.IsSortedFunc(all, func(a, b *batchState) int { return int(a.first) - int(b.first) }), "seed %d", seed)
-	assert.False(t, slices.ContainsFunc(all, func(bs *batchState) bool { return len(bs.history) > historyKept }), "seed %d", seed)
+	assert.True(t, slices.IsSortedFunc(all, func(a, b *trackedBatch) int { return int(a.first) - int(b.first) }), "seed %d", seed)
+	assert.False(t, slices.ContainsFunc(all, func(bs *trackedBatch) bool { return len(bs.history) > historyKept }), "seed %d", seed)
 }
 
 func TestEveryByteOfAnEventCountsAgainstTheMemory(t *testing.T) {
@@ -209,7 +209,7 @@ func TestARoomLendsItsSecondHalfOnlyToGetPastFailures(t *testing.T) {
 }
 
 func TestHistoriesCountTheirBytesWhileAttemptsComeAndGo(t *testing.T) {
-	m, bs := memory{limit: 1 << 20}, new(batchState)
+	m, bs := memory{limit: 1 << 20}, new(trackedBatch)
 	check := func(want int) {
 		require.Equal(t, []int{want, want * attemptBytes(delivery.Attempt{})}, []int{len(bs.history), m.remembered})
 	}

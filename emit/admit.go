@@ -155,8 +155,8 @@ func (r *runner) admit(b Batch) {
 	r.mode.enter(r.track(&b, good), b.Prior)
 }
 
-func (r *runner) track(b *Batch, deliveries []Delivery) *batchState {
-	bs := &batchState{
+func (r *runner) track(b *Batch, deliveries []Delivery) *trackedBatch {
+	bs := &trackedBatch{
 		id: b.ID, first: b.First, last: b.Last, seed: Seed(r.cfg.EmitterRef, b.First),
 		key: commonKey(r.cfg.Order, deliveries), accepted: deliveries[0].Accepted,
 	}
@@ -172,23 +172,23 @@ func (r *runner) track(b *Batch, deliveries []Delivery) *batchState {
 }
 
 // finish removes bs from the window after its final outcome is committed.
-func (r *runner) finish(bs *batchState) {
-	bs.done = true
+func (r *runner) finish(bs *trackedBatch) {
 	r.waiting--
 	bs.answer(ReplayDelivered, "")
 	r.mode.forget(bs)
+	bs.phase = phaseFinished
 	r.memory.unload(bs)
 	r.memory.forget(bs)
 	r.leaveLanes(bs)
-	for r.admitted.len() > 0 && r.admitted.front().done {
+	for r.admitted.len() > 0 && r.admitted.front().phase == phaseFinished {
 		r.admitted.pop()
 	}
 	if r.admitted.len() > r.waiting+r.waiting/4+1024 { // finished ones pile up behind one that waits
-		r.admitted.deleteFunc(func(bs *batchState) bool { return bs.done })
+		r.admitted.deleteFunc(func(bs *trackedBatch) bool { return bs.phase == phaseFinished })
 	}
 }
 
-func (r *runner) leaveLanes(bs *batchState) {
+func (r *runner) leaveLanes(bs *trackedBatch) {
 	if bs.keys == nil {
 		return
 	}
@@ -201,7 +201,7 @@ func (r *runner) leaveLanes(bs *batchState) {
 
 // exceedsMemory reports whether bs needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume. Retries leave a quarter of the memory to new events.
-func (r *runner) exceedsMemory(bs *batchState) bool {
+func (r *runner) exceedsMemory(bs *trackedBatch) bool {
 	need, others := bs.bytes, r.slots.used+r.letters.unwritten()
 	if bs.attempts > 0 && r.slots.retries > 0 {
 		need += r.memory.limit / 4

@@ -118,8 +118,8 @@ func TestAReloadWaitsForMemoryThatOthersWillFreeAndRetriesLeaveAQuarter(t *testi
 		r.memory = memory{limit: 1000, loaded: 200, reloading: 100}
 		r.slots.used, r.slots.retries, r.letters.queued = c.inFlight, c.retries, make([]unwrittenLetter, c.letters)
 		for _, bytes := range []int{450, 451, 700, 701, 2000} {
-			require.Equal(t, bytes > c.largest, r.exceedsMemory(&batchState{attempts: c.attempts, bytes: bytes}), "%s, %d bytes", name, bytes)
-			require.False(t, r.exceedsMemory(&batchState{attempts: c.attempts, bytes: bytes, deliveries: []Delivery{{}}}))
+			require.Equal(t, bytes > c.largest, r.exceedsMemory(&trackedBatch{attempts: c.attempts, bytes: bytes}), "%s, %d bytes", name, bytes)
+			require.False(t, r.exceedsMemory(&trackedBatch{attempts: c.attempts, bytes: bytes, deliveries: []Delivery{{}}}))
 		}
 	}
 }

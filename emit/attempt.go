@@ -9,7 +9,7 @@ import (
 
 // attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
 type attemptDone struct {
-	bs         *batchState
+	bs         *trackedBatch
 	deliveries []Delivery
 	join       *join        // nil for a single batch
 	payloads   [][]Delivery // instead of deliveries, of the members of a join
@@ -36,7 +36,7 @@ func (p *push) startAttempts(now time.Time) {
 			p.launchJoin(j)
 			continue
 		}
-		if p.cfg.atMostOnce() && !bs.announced {
+		if p.cfg.atMostOnce() && !bs.pushed.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
 			p.run.outbox.note(bs, delivery.Attempted, bs.newOutcome(p.cfg.Now()))
 			continue
@@ -47,7 +47,7 @@ func (p *push) startAttempts(now time.Time) {
 
 // admitNext takes the next batch that the throttle admits. If there is none, it returns nil and sets
 // wakeAt. It tries both queues, because the throttle may stop only one of them.
-func (p *push) admitNext(now time.Time) *batchState {
+func (p *push) admitNext(now time.Time) *trackedBatch {
 	p.deferHeld(now)
 	turn := p.sched.next()
 	for _, retry := range [...]bool{turn, !turn} {
@@ -57,7 +57,7 @@ func (p *push) admitNext(now time.Time) *batchState {
 		permit, again := p.run.deps.Target.Admit(now, p.request(p.sched.front(retry), retry))
 		if permit.Granted() {
 			bs := p.sched.pick(retry)
-			bs.permit = permit
+			bs.pushed.permit = permit
 			return bs
 		}
 		if again.IsZero() {
@@ -70,8 +70,8 @@ func (p *push) admitNext(now time.Time) *batchState {
 	return nil
 }
 
-func (p *push) request(bs *batchState, retry bool) target.Request {
-	q := target.Request{Kind: target.First, Key: bs.key, Limited: bs.limited}
+func (p *push) request(bs *trackedBatch, retry bool) target.Request {
+	q := target.Request{Kind: target.First, Key: bs.key, Limited: bs.pushed.limited}
 	if retry {
 		q.Kind = target.Retry
 	} else if p.cfg.atMostOnce() {
@@ -82,7 +82,7 @@ func (p *push) request(bs *batchState, retry bool) target.Request {
 
 // launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
 // a slot, and a permit to be sent. The goroutine reads only the fields of bs that cannot change until it reports.
-func (p *push) launch(bs *batchState, cause string) {
+func (p *push) launch(bs *trackedBatch, cause string) {
 	deliveries, prior := bs.deliveries, Prior{Attempts: bs.attempts}
 	p.run.memory.reserve(bs)
 	p.run.background(func() func() {
@@ -91,7 +91,7 @@ func (p *push) launch(bs *batchState, cause string) {
 			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, bs.first)
 		}
 		if d.err == nil && !d.gone && cause == "" {
-			d.sent = bs.permit.Send(p.run.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries, Prior: prior})
+			d.sent = bs.pushed.permit.Send(p.run.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries, Prior: prior})
 		}
 		return func() { p.onAttempt(d) }
 	})
@@ -103,7 +103,7 @@ func (p *push) onAttempt(d attemptDone) {
 	bs, now := d.bs, time.Now()
 	p.run.memory.unreserve(bs)
 	if d.cause == "" {
-		if bs.permit.End(now, d.sent); bs.operator != nil {
+		if bs.pushed.permit.End(now, d.sent); bs.operator != nil {
 			p.onRequested(&d)
 		}
 	}
@@ -140,16 +140,16 @@ func (p *push) onAttempt(d attemptDone) {
 }
 
 // putBack returns bs to the schedule, because it was neither sent nor given up.
-func (p *push) putBack(bs *batchState, now time.Time) {
-	if bs.backlog {
-		bs.backlog = false
+func (p *push) putBack(bs *trackedBatch, now time.Time) {
+	if bs.phase == phaseGivingUp {
+		bs.phase = phaseWaiting
 		p.givingUp--
 	}
 	p.sched.add(bs, now)
 }
 
 // onSent acts on an attempt that may have reached the destination.
-func (p *push) onSent(bs *batchState, sent *target.Sent, now time.Time) {
+func (p *push) onSent(bs *trackedBatch, sent *target.Sent, now time.Time) {
 	switch cutOff := sent.Fate == target.CutOff; {
 	case sent.OK:
 		p.onDelivered(bs)
@@ -165,7 +165,7 @@ func (p *push) onSent(bs *batchState, sent *target.Sent, now time.Time) {
 	}
 }
 
-func (p *push) onDelivered(bs *batchState) {
+func (p *push) onDelivered(bs *trackedBatch) {
 	bs.attempts++
 	bs.unreported++
 	p.failures.succeeded()
@@ -176,13 +176,13 @@ func (p *push) onDelivered(bs *batchState) {
 
 const causePoison = "the event cannot be encoded for this destination"
 
-func (p *push) onFailed(bs *batchState, res Result) {
+func (p *push) onFailed(bs *trackedBatch, res Result) {
 	res.Reason = oneLine(res.Reason)
 	p.failures.failed(&res)
 
 	bs.attempts++
 	bs.unreported++
-	bs.failedHere, p.anyFailed = true, true
+	bs.pushed.failedHere, p.anyFailed = true, true
 	out := bs.newOutcome(p.cfg.Now())
 	out.Class, out.Status, out.Reason = res.Class, res.Status, res.Reason
 	bs.lastFailed = out.At
@@ -216,17 +216,17 @@ func (p *push) onFailed(bs *batchState, res Result) {
 
 // spent returns the reason to give up on bs, or "" to keep retrying. It requires a failure in this Run:
 // failures under earlier owners are not enough.
-func (p *push) spent(bs *batchState, class delivery.Class) string {
-	if !bs.failedHere {
+func (p *push) spent(bs *trackedBatch, class delivery.Class) string {
+	if !bs.pushed.failedHere {
 		return ""
 	}
 	return Spent(p.cfg.Emitter.Retry, bs.tried(class))
 }
 
 // retryLater reports the failed attempt, and sets the time of the next one.
-func (p *push) retryLater(bs *batchState, out Outcome) {
+func (p *push) retryLater(bs *trackedBatch, out Outcome) {
 	next := p.plan(bs, out.Class, out.RetryAfter)
-	if p.run.stuck[bs] {
+	if p.run.stuck[bs] != notStuck {
 		out.Head, out.Parked = bs.deliveries[0].Position, next.Parked
 	}
 	p.run.outbox.note(bs, delivery.Failed, out)
@@ -237,11 +237,13 @@ func (p *push) retryLater(bs *batchState, out Outcome) {
 }
 
 // plan returns the next attempt at bs, which has failed and is in its lanes, and notes whether bs is stuck.
-func (p *push) plan(bs *batchState, class delivery.Class, asked time.Duration) NextAttempt {
+func (p *push) plan(bs *trackedBatch, class delivery.Class, asked time.Duration) NextAttempt {
 	next := Next(p.cfg.Emitter.Retry, bs.seed, bs.tried(class), p.run.parks(bs), asked)
-	if bs.keys != nil {
-		p.run.stuck[bs] = true
+	switch {
+	case next.Parked:
+		p.run.stuck[bs] = stuckParked
+	case bs.keys != nil:
+		p.run.stuck[bs] = stuckRetrying
 	}
-	bs.parked = next.Parked
 	return next
 }

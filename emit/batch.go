@@ -11,13 +11,14 @@ import (
 	"penstock/internal/delivery"
 )
 
-// batchState tracks a batch, or its poison part, from the read until its final outcome is
-// committed. The loop goroutine owns it.
-type batchState struct {
+// trackedBatch is a batch, or its poison part, from the read until its final outcome is committed. The loop goroutine
+// owns it.
+type trackedBatch struct {
 	id          string
 	first, last uint64 // of the whole batch
 	seed        uint64
 	accepted    int64 // of its first event
+	phase       batchPhase
 
 	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in memory.loaded.
 	deliveries []Delivery
@@ -28,30 +29,53 @@ type batchState struct {
 	keys    []uint64 // its lanes; nil if it has none
 	blocked int      // number of lanes in which it is not at the head
 
-	attempts   uint32 // total, by all owners
-	unreported uint32 // attempts not yet reported
-	failedHere bool   // an attempt failed in this Run
-	announced  bool   // at-most-once: the only attempt is announced
-	retry      bool   // holds a slot as a retry
-	origin     origin // of its first attempt
-	parked     bool
-	limited    bool // its last attempt was rate-limited
-	backlog    bool // being given up without an attempt, by giveUpBacklog or giveUpSpent
-	done       bool
-	due        time.Time // local clock; zero is now
-
+	attempts                uint32        // total, by all owners
+	unreported              uint32        // attempts not yet reported
+	due                     time.Time     // local clock; zero is now
 	firstFailed, lastFailed time.Time     // cluster clock
 	paused                  time.Duration // of the emitter, since firstFailed
 	history                 []delivery.Attempt
+	operator                chan<- ReplayStatus // set while an operator waits for its attempt
 
-	permit   target.Permit       // of its latest attempt
-	early    *target.Sent        // its answer from a join, until the earlier batches have left its lanes
-	alone    bool                // it has led a join that failed
-	partOf   *division           // nil for a whole batch
-	operator chan<- ReplayStatus // set while an operator waits for its attempt
+	pushed pushRecord // stays zero in a queue
 }
 
-func (bs *batchState) tried(class delivery.Class) Tried {
+// batchPhase says whether a batch has a slot, and for what.
+//
+//	            ┌────────────────────── the attempt ends ────────────────┐
+//	            v       ┌─ a first attempt, or an operator's ─> sending ─┤
+//	read ──> waiting ───┼─ a retry in its turn ──────────────> retrying ─┘
+//	          │ ^       └─ a backlog or an outage ───────────> givingUp ─┐
+//	          │ └──── its payload cannot be loaded, or the volume fails ─┤
+//	          └──> finished <────────────────────────────────────────────┘
+//
+// A batch finishes when its final outcome is committed, or when it turns out to be resolved elsewhere. Of a join, only the
+// leader has a slot. The batch of a queue goes straight from waiting to finished, and its message has the states between.
+type batchPhase uint8
+
+const (
+	phaseWaiting  batchPhase = iota // for its lanes, its time, a slot, or the commit of its outcome
+	phaseSending                    // under at-most-once, also while its announcement is committed
+	phaseRetrying                   // counts in slots.retries
+	phaseGivingUp                   // without an attempt; it has a slot only until its payload is loaded
+	phaseFinished
+)
+
+// pushRecord is what push remembers about the attempts at a batch.
+type pushRecord struct {
+	// These four are facts about earlier attempts, and no states. They are independent of each other, and outlast the phases.
+	failedHere bool // an attempt failed in this Run
+	limited    bool // the last attempt was rate-limited
+	alone      bool // it has led a join that failed
+	announced  bool // at-most-once: the log has the announcement of the only attempt
+
+	origin origin        // of its first attempt
+	permit target.Permit // of its latest attempt
+	early  *target.Sent  // its answer from a join, until the earlier batches have left its lanes
+	partOf *division     // nil for a whole batch
+}
+
+func (bs *trackedBatch) tried(class delivery.Class) Tried {
 	return Tried{Attempts: bs.attempts, FirstFailed: bs.firstFailed, LastFailed: bs.lastFailed, Class: class, Paused: bs.paused}
 }
 

@@ -144,8 +144,8 @@ func TestARunUsesUpItsLoanBeforeItBorrowsMore(t *testing.T) {
 
 func TestABatchIsInTheLaneOfEachOfItsKeysUntilAllAreFree(t *testing.T) {
 	l := newLanes(spec.OrderKey)
-	enter := func(keys ...uint64) (*batchState, bool) {
-		bs := new(batchState)
+	enter := func(keys ...uint64) (*trackedBatch, bool) {
+		bs := new(trackedBatch)
 		for _, k := range keys {
 			bs.deliveries = append(bs.deliveries, Delivery{OrderKey: k})
 		}
@@ -157,11 +157,11 @@ func TestABatchIsInTheLaneOfEachOfItsKeysUntilAllAreFree(t *testing.T) {
 	both, _ := enter(0, 1, 1, 1+1<<32, 3)
 	last, free := enter(3)
 	require.False(t, free)
-	all := func(*batchState) bool { return true }
+	all := func(*trackedBatch) bool { return true }
 	walk := l.walk()
 	require.Nil(t, walk.after(one, all), "a join takes no batch along that waits for another")
 	require.Same(t, both, walk.after(far, all))
 	require.Empty(t, l.leave(far))
-	require.Equal(t, []*batchState{both}, l.leave(one))
-	require.Equal(t, []*batchState{last}, l.leave(both))
+	require.Equal(t, []*trackedBatch{both}, l.leave(one))
+	require.Equal(t, []*trackedBatch{last}, l.leave(both))
 }

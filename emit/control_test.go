@@ -214,7 +214,7 @@ func TestAProposalIsBoundedInOutcomesAndPositions(t *testing.T) {
 		cfg = cfg.withDefaults()
 		o := &outbox{cfg: &cfg}
 		for range 5 {
-			o.note(&batchState{}, delivery.Dead, Outcome{Positions: stretch{deliveries: make([]Delivery, c.events)}.positions()})
+			o.note(&trackedBatch{}, delivery.Dead, Outcome{Positions: stretch{deliveries: make([]Delivery, c.events)}.positions()})
 		}
 		require.Equal(t, c.want, o.nextSize())
 	}

@@ -30,7 +30,7 @@ func (p *push) giveUpBacklog(now time.Time) {
 		return
 	}
 	for p.mayGiveUp() && p.cfg.Overfull() {
-		bs := p.sched.takeOldest(func(bs *batchState) bool {
+		bs := p.sched.takeOldest(func(bs *trackedBatch) bool {
 			return !p.run.exceedsMemory(bs) && (!healthy || bs.attempts >= keepsFailing)
 		})
 		if bs == nil {
@@ -65,14 +65,14 @@ func (p *push) mayGiveUp() bool {
 }
 
 // startGivingUp loads the payload of bs in order to write its dead letters. bs must hold a slot.
-func (p *push) startGivingUp(bs *batchState, cause string) {
-	bs.backlog = true
+func (p *push) startGivingUp(bs *trackedBatch, cause string) {
+	bs.phase = phaseGivingUp
 	p.givingUp++
 	p.launch(bs, cause)
 }
 
 // onBacklog gives up on bs once its payload is loaded.
-func (p *push) onBacklog(bs *batchState, cause string) {
+func (p *push) onBacklog(bs *trackedBatch, cause string) {
 	out := bs.newOutcome(p.cfg.Now())
 	if n := len(bs.history); n > 0 {
 		out.Status, out.Reason = bs.history[n-1].Status, bs.history[n-1].Reason
@@ -82,19 +82,18 @@ func (p *push) onBacklog(bs *batchState, cause string) {
 
 // takeOldest assigns a slot to roughly the oldest waiting batch, if take accepts it. Retries come first,
 // because they have waited longest.
-func (s *schedule) takeOldest(take func(*batchState) bool) (bs *batchState) {
+func (s *schedule) takeOldest(take func(*trackedBatch) bool) (bs *trackedBatch) {
 	switch again, waiting := s.again.len(), len(s.waiting); {
 	case again > 0 && take(s.again.front()):
 		bs = s.again.pop()
 	case again == 0 && waiting > 0 && take(s.waiting[0]):
-		bs = heap.Pop(&s.waiting).(*batchState)
+		bs = heap.Pop(&s.waiting).(*trackedBatch)
 	case again+waiting == 0 && s.first.len() > 0 && take(s.first.front()):
 		bs = s.first.pop()
 	default:
 		return nil
 	}
 	s.slots.used++
-	bs.retry = false
 	return bs
 }
 
@@ -124,7 +123,7 @@ func (p *push) giveUpSpent(now time.Time) {
 		return
 	}
 	p.markOutage(now, ttl)
-	outlived := func(bs *batchState) bool { return p.outlived(bs, status.OpenSince, now, ttl) }
+	outlived := func(bs *trackedBatch) bool { return p.outlived(bs, status.OpenSince, now, ttl) }
 	if !now.Before(p.outage.sortAt) { // retries do not wait in the order of their age
 		p.outage.sortAt = now.Add(max(visitEvery(p.sched.again.len()), ttl/(outageMarks*outageMarks)))
 		p.sched.again.moveToFront(outlived)
@@ -138,11 +137,11 @@ func (p *push) giveUpSpent(now time.Time) {
 	}
 }
 
-func (p *push) outlived(bs *batchState, since, now time.Time, ttl time.Duration) bool {
+func (p *push) outlived(bs *trackedBatch, since, now time.Time, ttl time.Duration) bool {
 	if p.run.parks(bs) || p.run.exceedsMemory(bs) {
 		return false
 	}
-	own := bs.failedHere && p.cfg.Now().Sub(bs.firstFailed)-bs.paused >= ttl
+	own := bs.pushed.failedHere && p.cfg.Now().Sub(bs.firstFailed)-bs.paused >= ttl
 	return own || (now.Sub(since) >= ttl && bs.last <= p.outage.tipAt(now.Add(-ttl)))
 }
 
@@ -176,12 +175,11 @@ func (o *outage) tipAt(at time.Time) (tip uint64) {
 }
 
 // takeFront assigns a slot to the head of either ready queue, if take accepts it.
-func (s *schedule) takeFront(take func(*batchState) bool) *batchState {
-	for _, q := range [...]*fifo[*batchState]{&s.again, &s.first} {
+func (s *schedule) takeFront(take func(*trackedBatch) bool) *trackedBatch {
+	for _, q := range [...]*fifo[*trackedBatch]{&s.again, &s.first} {
 		if q.len() > 0 && take(q.front()) {
 			bs := q.pop()
 			s.slots.used++
-			bs.retry = false
 			return bs
 		}
 	}

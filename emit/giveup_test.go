@@ -35,7 +35,7 @@ func (r *runner) givenUp() (firsts []uint64) {
 		(<-r.results)()
 	}
 	for _, bs := range r.admitted.all() {
-		if bs.backlog {
+		if bs.phase == phaseGivingUp {
 			firsts = append(firsts, bs.first)
 		}
 	}
@@ -74,7 +74,7 @@ func TestGivingUpIsBoundedByTheUncommittedBatchesAndByTheMemory(t *testing.T) {
 				r := newHarness(t).overfull(true, make([]Prior, backlogAhead+1)...)
 				for _, bs := range r.admitted.all() {
 					r.memory.unload(bs)
-					bs.failedHere = true
+					bs.pushed.failedHere = true
 				}
 				r.memory.limit = memory
 				giveUp(r.push(), time.Now())
@@ -141,7 +141,7 @@ func TestInAnOutageAnExpiredRetryDoesNotWaitBehindAYoungerOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHarness(t).overfull(true, Prior{Attempts: 1}, Prior{Attempts: 1}, Prior{Attempts: 1})
 		for i, bs := range r.admitted.all() {
-			bs.failedHere, bs.firstFailed = true, time.Now().Add(-time.Duration(28+i)*time.Minute)
+			bs.pushed.failedHere, bs.firstFailed = true, time.Now().Add(-time.Duration(28+i)*time.Minute)
 		}
 		for _, want := range [][]uint64{{3}, {2, 3}, {1, 2, 3}} {
 			r.push().giveUpSpent(time.Now())

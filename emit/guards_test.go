@@ -96,7 +96,7 @@ func TestTheRecordOfADeadLetterHasAllThatTheEmitterKnows(t *testing.T) {
 func TestEveryReportOfABatchIsLaterThanTheLastWhateverTheClockDoes(t *testing.T) {
 	last := time.Unix(100, 0)
 	for _, step := range []time.Duration{-time.Hour, 0, 1} {
-		require.Equal(t, last.Add(1), (&batchState{lastFailed: last}).newOutcome(last.Add(step)).At)
+		require.Equal(t, last.Add(1), (&trackedBatch{lastFailed: last}).newOutcome(last.Add(step)).At)
 	}
 }
 
@@ -193,18 +193,18 @@ func TestAnOutageGivesUpOnlyWhatHasWaitedForAWholeTTL(t *testing.T) {
 		old, recent := now.Add(-ttl), now.Add(1-ttl)
 		r.push().outage.marks = []mark{{old, 10}, {recent, 20}}
 		for name, c := range map[string]struct {
-			bs   batchState
+			bs   trackedBatch
 			open time.Time
 			want bool
 		}{
-			"its own failure":             {batchState{last: 30, failedHere: true, firstFailed: old}, now, true},
-			"a recent failure":            {batchState{last: 30, failedHere: true, firstFailed: recent}, now, false},
-			"a failure in an earlier run": {batchState{last: 30, firstFailed: old}, now, false},
-			"a pause":                     {batchState{last: 30, failedHere: true, firstFailed: old, paused: 1}, now, false},
-			"behind the breaker":          {batchState{first: 9, last: 10}, old, true},
-			"a recent breaker":            {batchState{first: 9, last: 10}, recent, false},
-			"a recent last event":         {batchState{first: 10, last: 11}, old, false},
-			"parked":                      {batchState{last: 10, failedHere: true, firstFailed: old, keys: []uint64{1}}, old, false},
+			"its own failure":             {trackedBatch{last: 30, pushed: pushRecord{failedHere: true}, firstFailed: old}, now, true},
+			"a recent failure":            {trackedBatch{last: 30, pushed: pushRecord{failedHere: true}, firstFailed: recent}, now, false},
+			"a failure in an earlier run": {trackedBatch{last: 30, firstFailed: old}, now, false},
+			"a pause":                     {trackedBatch{last: 30, pushed: pushRecord{failedHere: true}, firstFailed: old, paused: 1}, now, false},
+			"behind the breaker":          {trackedBatch{first: 9, last: 10}, old, true},
+			"a recent breaker":            {trackedBatch{first: 9, last: 10}, recent, false},
+			"a recent last event":         {trackedBatch{first: 10, last: 11}, old, false},
+			"parked":                      {trackedBatch{last: 10, pushed: pushRecord{failedHere: true}, firstFailed: old, keys: []uint64{1}}, old, false},
 		} {
 			require.Equal(t, c.want, r.push().outlived(&c.bs, c.open, now, ttl), name)
 		}
@@ -232,14 +232,14 @@ func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 				r := w.idleRunner(config())
 				r.admit(w.batches[0])
 				bs := r.admitted.front()
-				r.push().anyFailed, bs.failedHere, bs.firstFailed = true, true, time.Now().Add(-time.Hour)
+				r.push().anyFailed, bs.pushed.failedHere, bs.firstFailed = true, true, time.Now().Add(-time.Hour)
 				r.cfg.Overfull = func() bool { return true }
 				for !r.deps.Target.Status().Open {
 					tell(r.deps.Target, transient())
 				}
 				change(r)
 				giveUp(r.push(), time.Now())
-				require.Equal(t, name == "", bs.backlog, name)
+				require.Equal(t, name == "", bs.phase == phaseGivingUp, name)
 				r.attempts.Close()
 				require.Empty(t, w.order())
 			})
@@ -301,7 +301,7 @@ func TestARunIsDrainedOnlyWhenNothingIsUnderWay(t *testing.T) {
 func TestAStopDropsAnnouncementsAndNoOtherOutcome(t *testing.T) {
 	o := newHarness(t).idleRunner(config()).outbox
 	for _, kind := range []delivery.Kind{delivery.Delivered, delivery.Attempted, delivery.Lost, delivery.Failed, delivery.Dead} {
-		o.note(&batchState{}, kind, Outcome{})
+		o.note(&trackedBatch{}, kind, Outcome{})
 	}
 	require.Len(t, o.dropAnnouncements(), 1)
 	require.Equal(t, 4, o.uncommitted())
@@ -337,10 +337,10 @@ func TestAMemberOfAJoinIsDeliveredOnlyIfAllItsEventsAre(t *testing.T) {
 					j.members, d.payloads = append(j.members, r.track(&w.batches[i], w.batches[i].Deliveries)), append(d.payloads, w.batches[i].Deliveries)
 				}
 				r.push().shareAnswer(j, &d)
-				require.True(t, j.members[0].early.OK)
-				require.False(t, j.members[1].early.OK)
+				require.True(t, j.members[0].pushed.early.OK)
+				require.False(t, j.members[1].pushed.early.OK)
 				heldBack := order != spec.OrderNone && class == delivery.ClassTransient
-				require.Equal(t, heldBack, j.members[2].early == nil, "order %s, event %d, %s", order, failed, class)
+				require.Equal(t, heldBack, j.members[2].pushed.early == nil, "order %s, event %d, %s", order, failed, class)
 			}
 		}
 	}
@@ -352,10 +352,10 @@ func TestAJoinSendsNothingIfAnyMemberCannotBeReloaded(t *testing.T) {
 		r := w.idleRunner(joinConfig(spec.OrderNone))
 		for i := range uint64(3) {
 			w.add(1)
-			j.members = append(j.members, &batchState{first: i + 1, last: i + 1})
+			j.members = append(j.members, &trackedBatch{first: i + 1, last: i + 1})
 		}
 		j.leader = j.members[0]
-		j.leader.permit, _ = r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Urgent})
+		j.leader.pushed.permit, _ = r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Urgent})
 		if gone {
 			w.resolved[1] = delivery.Dead
 		} else {

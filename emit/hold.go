@@ -31,9 +31,9 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 }
 
 // noteAnswer holds the key of bs if its attempt at the given time was rate-limited.
-func (p *push) noteAnswer(bs *batchState, at time.Time, status int, retryAfter time.Duration) {
+func (p *push) noteAnswer(bs *trackedBatch, at time.Time, status int, retryAfter time.Duration) {
 	p.setLimited(bs, target.RateLimited(status, retryAfter))
-	if !bs.limited || bs.key == 0 || len(p.holds) >= p.cfg.MaxWaiting {
+	if !bs.pushed.limited || bs.key == 0 || len(p.holds) >= p.cfg.MaxWaiting {
 		return
 	}
 	if until := at.Add(target.RetryDelay(p.cfg.Emitter.Retry, bs.seed, 1, retryAfter)); until.After(p.holds[bs.key]) {
@@ -41,14 +41,14 @@ func (p *push) noteAnswer(bs *batchState, at time.Time, status int, retryAfter t
 	}
 }
 
-func (p *push) setLimited(bs *batchState, limited bool) {
+func (p *push) setLimited(bs *trackedBatch, limited bool) {
 	switch {
-	case limited && !bs.limited:
+	case limited && !bs.pushed.limited:
 		p.limited++
-	case !limited && bs.limited:
+	case !limited && bs.pushed.limited:
 		p.limited--
 	}
-	bs.limited = limited
+	bs.pushed.limited = limited
 }
 
 // deferHeld makes the next batches of both queues wait while their keys are held.

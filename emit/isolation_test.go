@@ -80,25 +80,25 @@ func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 	s := schedule{slots: &slots{size: 8}}
 	now := time.Now()
 	for i := range 20 {
-		s.add(&batchState{first: uint64(i), attempts: 1}, now)
-		s.add(&batchState{first: uint64(100 + i)}, now)
+		s.add(&trackedBatch{first: uint64(i), attempts: 1}, now)
+		s.add(&trackedBatch{first: uint64(100 + i)}, now)
 	}
-	var picked []*batchState
+	var picked []*trackedBatch
 	for s.ready() {
 		picked = append(picked, s.pick(s.next()))
 	}
 	require.Len(t, picked, 8)
 	require.Equal(t, 4, s.slots.retries)
 	for _, w := range picked {
-		if !w.retry { // first attempts end, retries hang
+		if w.phase != phaseRetrying { // first attempts end, retries hang
 			s.release(w)
 			next := s.pick(s.next())
-			require.False(t, next.retry)
+			require.False(t, next.phase == phaseRetrying)
 		}
 	}
 	idle := schedule{slots: &slots{size: 8}}
 	for i := range 20 {
-		idle.add(&batchState{first: uint64(i), attempts: 1}, now)
+		idle.add(&trackedBatch{first: uint64(i), attempts: 1}, now)
 	}
 	for idle.offers(true) {
 		idle.pick(true)
@@ -106,13 +106,13 @@ func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 	require.Equal(t, 4, idle.slots.used, "also while no first attempt waits")
 	one := schedule{slots: &slots{size: 1}}
 	for i := range 4 {
-		one.add(&batchState{first: uint64(i), attempts: 1}, now)
-		one.add(&batchState{first: uint64(100 + i)}, now)
+		one.add(&trackedBatch{first: uint64(i), attempts: 1}, now)
+		one.add(&trackedBatch{first: uint64(100 + i)}, now)
 	}
 	var kinds []bool
 	for range 6 {
 		w := one.pick(one.next())
-		kinds = append(kinds, w.retry)
+		kinds = append(kinds, w.phase == phaseRetrying)
 		one.release(w)
 	}
 	require.Equal(t, []bool{true, false, true, false, true, false}, kinds, "a single slot alternates")

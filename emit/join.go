@@ -19,12 +19,12 @@ import (
 // A failure counts only against the batch that has caused it. If the whole attempt fails, nobody knows which that is.
 // Then all members wait again, the leader goes alone, and joins start small and double with each success.
 type join struct {
-	leader  *batchState
-	members []*batchState // in log order, with the leader
+	leader  *trackedBatch
+	members []*trackedBatch // in log order, with the leader
 }
 
 // events returns the number of events in bs, or more if its payload is dropped.
-func (bs *batchState) events() int {
+func (bs *trackedBatch) events() int {
 	return cmp.Or(len(bs.deliveries), int(bs.last-bs.first+1))
 }
 
@@ -39,17 +39,17 @@ func (p *push) joins() bool { return !p.cfg.atMostOnce() && p.run.deps.Target.Jo
 
 // joinTo returns the join that leader leads, or nil if it goes alone. The retry of a stuck batch goes alone, because its
 // failure would fail all later events.
-func (p *push) joinTo(leader *batchState) *join {
+func (p *push) joinTo(leader *trackedBatch) *join {
 	ordered := leader.keys != nil
-	if p.joinLimit < 2 || leader.alone || ordered && leader.retry || !p.joins() {
+	if p.joinLimit < 2 || leader.pushed.alone || ordered && leader.phase == phaseRetrying || !p.joins() {
 		return nil
 	}
-	queue := p.sched.queue(leader.retry)
+	queue := p.sched.queue(leader.phase == phaseRetrying)
 	j, behind := &join{leader: leader}, p.run.lanes.walk()
 	events, bytes := p.cfg.Emitter.Batch.Events, cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
-	fits := func(bs *batchState) bool {
+	fits := func(bs *trackedBatch) bool {
 		return len(j.members) < p.joinLimit && bs.events() <= events && bs.bytes <= bytes && !p.run.exceedsMemory(bs) &&
-			!bs.alone && bs.early == nil && (bs.keys == nil || bs.attempts == 0)
+			!bs.pushed.alone && bs.pushed.early == nil && (bs.keys == nil || bs.attempts == 0)
 	}
 	for next := leader; next != nil; {
 		j.members, events, bytes = append(j.members, next), events-next.events(), bytes-next.bytes
@@ -62,7 +62,7 @@ func (p *push) joinTo(leader *batchState) *join {
 		p.run.memory.unreserve(leader)
 		return nil
 	}
-	slices.SortFunc(j.members, func(a, b *batchState) int { return cmp.Compare(a.first, b.first) })
+	slices.SortFunc(j.members, func(a, b *trackedBatch) int { return cmp.Compare(a.first, b.first) })
 	return j
 }
 
@@ -91,13 +91,13 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 	}
 	first, last := j.members[0], j.members[len(j.members)-1]
 	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true}
-	d.sent = j.leader.permit.Send(p.run.attemptCtx, all)
+	d.sent = j.leader.pushed.permit.Send(p.run.attemptCtx, all)
 	return d
 }
 
 // onJoin acts on the result of a join. Its slot is free already.
 func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
-	var free []*batchState
+	var free []*trackedBatch
 	for _, bs := range j.members {
 		p.run.memory.unreserve(bs)
 		if bs.blocked == 0 {
@@ -111,9 +111,9 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 			res.Reason = oneLine(res.Reason)
 			p.failures.failed(&res)
 		}
-		j.leader.alone, p.joinLimit = true, 1
+		j.leader.pushed.alone, p.joinLimit = true, 1
 	}
-	var again []*batchState
+	var again []*trackedBatch
 	for _, bs := range free {
 		if !p.takeEarly(bs, now) {
 			again = append(again, bs)
@@ -151,19 +151,19 @@ func (p *push) shareAnswer(j *join, d *attemptDone) {
 			own.Result = Result{OK: true}
 		}
 		p.run.memory.load(bs, d.payloads[i])
-		if bs.early = &own; retried && p.cfg.Order != spec.OrderNone {
+		if bs.pushed.early = &own; retried && p.cfg.Order != spec.OrderNone {
 			return
 		}
 	}
 }
 
 // takeEarly acts on the answer that bs got in a join, and reports whether it has one. bs must be at the head of its lanes.
-func (p *push) takeEarly(bs *batchState, now time.Time) bool {
-	sent := bs.early
+func (p *push) takeEarly(bs *trackedBatch, now time.Time) bool {
+	sent := bs.pushed.early
 	if sent == nil {
 		return false
 	}
-	bs.early = nil
+	bs.pushed.early = nil
 	p.onSent(bs, sent, now)
 	return true
 }

@@ -47,8 +47,8 @@ func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
 		"bytes":                {func(r *runner) { r.cfg.Emitter.Batch.Bytes = 4000 }, 4, 4},
 		"memory":               {func(r *runner) { drop(r); r.memory.limit = 3000 }, 3, 3},
 		"memory for one":       {func(r *runner) { drop(r); r.memory.limit = 1000 }, 1, 1},
-		"a suspect leader":     {func(r *runner) { r.find(1).alone = true }, 1, 1},
-		"a suspect member":     {func(r *runner) { r.find(3).alone = true }, 2, 2},
+		"a suspect leader":     {func(r *runner) { r.find(1).pushed.alone = true }, 1, 1},
+		"a suspect member":     {func(r *runner) { r.find(3).pushed.alone = true }, 2, 2},
 		"a member that failed": {func(r *runner) { r.find(3).attempts = 1 }, 5, 2},
 		"retries": {func(r *runner) {
 			r.push().sched.again, r.push().sched.first = r.push().sched.first, r.push().sched.again

@@ -17,15 +17,15 @@ import (
 // commit. Otherwise a crash could make it arrive for the first time after a later event.
 type lanes struct {
 	order spec.Order
-	byKey map[uint64][]*batchState
+	byKey map[uint64][]*trackedBatch
 }
 
 func newLanes(order spec.Order) *lanes {
-	return &lanes{order: order, byKey: map[uint64][]*batchState{}}
+	return &lanes{order: order, byKey: map[uint64][]*trackedBatch{}}
 }
 
 // enter appends bs to its lanes and reports whether it may be sent immediately.
-func (l *lanes) enter(bs *batchState) bool {
+func (l *lanes) enter(bs *trackedBatch) bool {
 	bs.keys = LaneKeys(l.order, bs.deliveries)
 	for _, k := range bs.keys {
 		if len(l.byKey[k]) > 0 {
@@ -38,7 +38,7 @@ func (l *lanes) enter(bs *batchState) bool {
 
 // leave removes bs from its lanes and returns the batches that this unblocks. bs is at their heads, unless a worker has
 // leased it before the channel became ordered.
-func (l *lanes) leave(bs *batchState) (free []*batchState) {
+func (l *lanes) leave(bs *trackedBatch) (free []*trackedBatch) {
 	for _, k := range bs.keys {
 		if i := slices.Index(l.byKey[k], bs); i > 0 {
 			l.byKey[k] = slices.Delete(l.byKey[k], i, i+1)
@@ -59,7 +59,7 @@ func (l *lanes) leave(bs *batchState) (free []*batchState) {
 }
 
 // before returns the oldest batch that blocks one of the lanes of bs, or nil.
-func (l *lanes) before(bs *batchState) (oldest *batchState) {
+func (l *lanes) before(bs *trackedBatch) (oldest *trackedBatch) {
 	first := bs.first
 	for _, k := range bs.keys {
 		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {
@@ -72,17 +72,17 @@ func (l *lanes) before(bs *batchState) (oldest *batchState) {
 // walk finds the batches that the lanes would free if some others left them. It changes no lane.
 type walk struct {
 	lanes   *lanes
-	passed  map[uint64]int      // batches that have left each lane
-	cleared map[*batchState]int // lanes in which a batch has reached the head
-	free    []*batchState
+	passed  map[uint64]int        // batches that have left each lane
+	cleared map[*trackedBatch]int // lanes in which a batch has reached the head
+	free    []*trackedBatch
 }
 
 func (l *lanes) walk() *walk {
-	return &walk{lanes: l, passed: map[uint64]int{}, cleared: map[*batchState]int{}}
+	return &walk{lanes: l, passed: map[uint64]int{}, cleared: map[*trackedBatch]int{}}
 }
 
 // after lets bs leave, which must be free, and returns a free batch that take accepts, or nil.
-func (w *walk) after(bs *batchState, take func(*batchState) bool) *batchState {
+func (w *walk) after(bs *trackedBatch, take func(*trackedBatch) bool) *trackedBatch {
 	for _, k := range bs.keys {
 		w.passed[k]++
 		if rest := w.lanes.byKey[k][w.passed[k]:]; len(rest) > 0 {

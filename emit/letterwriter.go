@@ -28,7 +28,7 @@ type letterWriter struct {
 
 // unwrittenLetter is a batch that was given up and whose records are not on disk yet.
 type unwrittenLetter struct {
-	bs      *batchState
+	bs      *trackedBatch
 	kind    delivery.Kind
 	outcome Outcome
 	cause   string
@@ -39,7 +39,7 @@ func newLetterWriter(cfg *Config, volume DeadLetterWriter, log *slog.Logger) *le
 }
 
 // add gives up on bs. Its outcome is proposed only after the records are on disk (I8).
-func (w *letterWriter) add(bs *batchState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+func (w *letterWriter) add(bs *trackedBatch, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
 	out.Class = class
 	if out.Reason == "" {
 		out.Reason = cause

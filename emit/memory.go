@@ -21,14 +21,14 @@ func (m *memory) fits(n int) bool { return m.loaded+m.reloading+n <= m.limit }
 func (m *memory) full() bool { return !m.fits(1) }
 
 // load gives bs its payload, unless it has one.
-func (m *memory) load(bs *batchState, deliveries []Delivery) {
+func (m *memory) load(bs *trackedBatch, deliveries []Delivery) {
 	if bs.deliveries == nil {
 		bs.deliveries, bs.bytes = deliveries, weight(deliveries)
 		m.loaded += bs.bytes
 	}
 }
 
-func (m *memory) unload(bs *batchState) {
+func (m *memory) unload(bs *trackedBatch) {
 	if bs.deliveries != nil {
 		m.loaded -= bs.bytes
 		bs.deliveries = nil
@@ -36,28 +36,28 @@ func (m *memory) unload(bs *batchState) {
 }
 
 // shed drops a waiting batch's payload if over half the memory is in use. It is reloaded later.
-func (m *memory) shed(bs *batchState) {
+func (m *memory) shed(bs *trackedBatch) {
 	if m.loaded > m.limit/2 {
 		m.unload(bs)
 	}
 }
 
 // reserve accounts for a payload that is about to be reloaded, until unreserve.
-func (m *memory) reserve(bs *batchState) {
+func (m *memory) reserve(bs *trackedBatch) {
 	if bs.deliveries == nil {
 		bs.reserved = bs.bytes
 		m.reloading += bs.reserved
 	}
 }
 
-func (m *memory) unreserve(bs *batchState) { m.reloading, bs.reserved = m.reloading-bs.reserved, 0 }
+func (m *memory) unreserve(bs *trackedBatch) { m.reloading, bs.reserved = m.reloading-bs.reserved, 0 }
 
 // historyKept bounds the attempts that are remembered for a dead letter.
 const historyKept = 8
 
 // remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
 // attempt is kept, without the response body.
-func (m *memory) remember(bs *batchState, out Outcome, body foreign.Text) {
+func (m *memory) remember(bs *trackedBatch, out Outcome, body foreign.Text) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if m.remembered > m.limit/2 {
 		m.forget(bs)
@@ -71,14 +71,14 @@ func (m *memory) remember(bs *batchState, out Outcome, body foreign.Text) {
 	bs.history = append(bs.history, a)
 }
 
-func (m *memory) forget(bs *batchState) {
+func (m *memory) forget(bs *trackedBatch) {
 	for i := range bs.history {
 		m.remembered -= attemptBytes(bs.history[i])
 	}
 	bs.history = nil
 }
 
-func (m *memory) forgetLatest(bs *batchState) {
+func (m *memory) forgetLatest(bs *trackedBatch) {
 	if n := len(bs.history) - 1; n >= 0 {
 		m.remembered -= attemptBytes(bs.history[n])
 		bs.history = bs.history[:n]

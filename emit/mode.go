@@ -21,7 +21,7 @@ type readPolicy interface {
 	// delayOf returns how long after its commit b must wait. ok is false if b never waits among the delays.
 	delayOf(b *Batch) (delay time.Duration, ok bool)
 	// mayBeStuck reports whether the lane that begins with head may be blocked for long.
-	mayBeStuck(head *batchState) bool
+	mayBeStuck(head *trackedBatch) bool
 	// heldUntil returns the end of the destination's rate limit on a key. listed stays true a little longer.
 	heldUntil(key uint64) (until time.Time, listed bool)
 	waiting() waitCounts
@@ -38,9 +38,9 @@ type waitCounts struct {
 // batchSteps takes a batch from its read to the commit of its final outcome.
 type batchSteps interface {
 	// enter takes a batch that the runner has begun to track, and puts it into its lanes.
-	enter(bs *batchState, prior Prior)
+	enter(bs *trackedBatch, prior Prior)
 	// unblock is called when a batch that had to wait has reached the head of all its lanes.
-	unblock(bs *batchState, now time.Time)
+	unblock(bs *trackedBatch, now time.Time)
 	// start starts the attempts that are due.
 	start(now time.Time)
 	// nextStart returns when time alone makes more attempts due, or zero.
@@ -52,7 +52,7 @@ type batchSteps interface {
 	// committed is called when a report is in the log. After a final outcome, the mode calls runner.finish.
 	committed(rep report)
 	// forget is called by runner.finish.
-	forget(bs *batchState)
+	forget(bs *trackedBatch)
 	// stop is called once, when the shutdown begins.
 	stop(now time.Time)
 }
@@ -60,9 +60,9 @@ type batchSteps interface {
 // operatorActions serves the methods of Control.
 type operatorActions interface {
 	// withdraw removes and returns the matching batches that wait for a further attempt. Running ones are not among them.
-	withdraw(match func(*batchState) bool) []*batchState
+	withdraw(match func(*trackedBatch) bool) []*trackedBatch
 	// retryNow takes back a withdrawn batch, whose operator waits for its attempt.
-	retryNow(bs *batchState)
+	retryNow(bs *trackedBatch)
 	// retryAll ends the waits as Control.RetryAll says, and returns the number of stuck batches that are now due.
 	retryAll(now time.Time) (stuck int)
 	// describe completes the runner's status.

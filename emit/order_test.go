@@ -225,7 +225,7 @@ func TestOrderHoldsThroughCrashesOfTheOwner(t *testing.T) {
 }
 
 func TestABatchThatLeavesFromTheMiddleOfALaneFreesNoOther(t *testing.T) {
-	l, all := newLanes(spec.OrderTotal), []*batchState{{first: 1}, {first: 2}, {first: 3}}
+	l, all := newLanes(spec.OrderTotal), []*trackedBatch{{first: 1}, {first: 2}, {first: 3}}
 	for _, bs := range all {
 		l.enter(bs)
 	}

@@ -42,7 +42,7 @@ type commitWaiter struct {
 
 // report holds outcomes of one batch that must be committed in the same proposal.
 type report struct {
-	bs       *batchState
+	bs       *trackedBatch
 	kind     delivery.Kind
 	outcomes []Outcome
 	n        int // deliveries that it resolves
@@ -68,7 +68,7 @@ func (o *outbox) add(rep report) {
 }
 
 // note queues an outcome that leaves bs pending: Failed or Attempted.
-func (o *outbox) note(bs *batchState, kind delivery.Kind, out Outcome) {
+func (o *outbox) note(bs *trackedBatch, kind delivery.Kind, out Outcome) {
 	o.add(report{bs: bs, kind: kind, outcomes: []Outcome{out}})
 }
 
@@ -88,11 +88,11 @@ func (o *outbox) notify() {
 // awaited reports whether the report should be committed soon. The rest of a divided batch waits for its parts. And
 // after a crash, an announced delivery without its outcome counts as lost.
 func (rep *report) awaited() bool {
-	return rep.kind != delivery.Failed && (rep.kind != delivery.Delivered || rep.bs.partOf != nil || rep.bs.announced)
+	return rep.kind != delivery.Failed && (rep.kind != delivery.Delivered || rep.bs.pushed.partOf != nil || rep.bs.pushed.announced)
 }
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.
-func (o *outbox) dropAnnouncements() (dropped []*batchState) {
+func (o *outbox) dropAnnouncements() (dropped []*trackedBatch) {
 	o.queued = slices.DeleteFunc(o.queued, func(rep report) bool {
 		if rep.kind == delivery.Attempted {
 			dropped = append(dropped, rep.bs)

@@ -21,7 +21,7 @@ func TestAWaiterIsCalledAsSoonAsAllEarlierReportsAreCommittedAndNoSooner(t *test
 		for range 1000 {
 			switch running := o.proposing != nil; dice.roll(5) {
 			case 0:
-				o.note(new(batchState), []delivery.Kind{delivery.Delivered, delivery.Dead}[dice.roll(2)], Outcome{})
+				o.note(new(trackedBatch), []delivery.Kind{delivery.Delivered, delivery.Dead}[dice.roll(2)], Outcome{})
 				added++
 			case 1:
 				waiters = append(waiters, added)
@@ -54,13 +54,13 @@ func TestOutcomesGatherFromTheFirstOfThemOrFromTheLastProposal(t *testing.T) {
 		due := func() time.Duration { at, _ := o.due(); return at.Sub(w.began) }
 		for range 3 {
 			time.Sleep(10 * time.Millisecond)
-			o.note(new(batchState), delivery.Failed, Outcome{})
+			o.note(new(trackedBatch), delivery.Failed, Outcome{})
 			require.Equal(t, 60*time.Millisecond, due())
 		}
 		o.flush(t.Context(), time.Now(), false)
 		o.take(<-o.done)
 		require.Equal(t, 80*time.Millisecond, due())
-		o.note(new(batchState), delivery.Attempted, Outcome{})
+		o.note(new(trackedBatch), delivery.Attempted, Outcome{})
 		require.Equal(t, 33*time.Millisecond, due())
 		o.dropAnnouncements()
 		require.Equal(t, 80*time.Millisecond, due())

@@ -7,7 +7,7 @@ import (
 )
 
 // newOutcome returns an outcome for the whole batch. See Outcome.At for why the time must increase.
-func (bs *batchState) newOutcome(now time.Time) Outcome {
+func (bs *trackedBatch) newOutcome(now time.Time) Outcome {
 	if !now.After(bs.lastFailed) {
 		now = bs.lastFailed.Add(1)
 	}
@@ -16,7 +16,7 @@ func (bs *batchState) newOutcome(now time.Time) Outcome {
 }
 
 // resolve queues the final outcomes of bs, one per contiguous range. Its deliveries must be loaded.
-func (r *runner) resolve(bs *batchState, kind delivery.Kind, like Outcome) {
+func (r *runner) resolve(bs *trackedBatch, kind delivery.Kind, like Outcome) {
 	parts := stretches(bs.deliveries)
 	outcomes := make([]Outcome, len(parts))
 	for i, p := range parts {

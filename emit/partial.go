@@ -10,14 +10,14 @@ import (
 // resolved like small batches. The whole batch waits in its lanes until every part is committed. So the order
 // holds, and a reload finds only the events that are still to be tried.
 type division struct {
-	whole   *batchState
+	whole   *trackedBatch
 	parts   int        // not yet committed
 	rest    []Delivery // the events to try again
 	failure Result     // of the first of them
 }
 
 // divide handles an attempt with a result for each event.
-func (p *push) divide(bs *batchState, answer Result) {
+func (p *push) divide(bs *trackedBatch, answer Result) {
 	div := &division{whole: bs}
 	var delivered []Delivery
 	for run, res := range answer.Runs(bs.deliveries) {
@@ -41,22 +41,22 @@ func (p *push) divide(bs *batchState, answer Result) {
 }
 
 // isFinal reports whether an event of bs that has failed with this class is not tried again.
-func (p *push) isFinal(bs *batchState, class delivery.Class) bool {
+func (p *push) isFinal(bs *trackedBatch, class delivery.Class) bool {
 	return p.cfg.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !p.run.parks(bs)
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.
-func (div *division) newPart(deliveries []Delivery) *batchState {
+func (div *division) newPart(deliveries []Delivery) *trackedBatch {
 	div.parts++
 	bs := div.whole
-	return &batchState{
-		partOf: div, id: bs.id, first: bs.first, last: bs.last, deliveries: deliveries,
+	return &trackedBatch{
+		pushed: pushRecord{partOf: div}, id: bs.id, first: bs.first, last: bs.last, deliveries: deliveries,
 		attempts: bs.attempts + 1, unreported: bs.unreported + 1,
 		firstFailed: bs.firstFailed, lastFailed: bs.lastFailed, history: slices.Clip(bs.history),
 	}
 }
 
-func (p *push) failPart(part *batchState, res Result) {
+func (p *push) failPart(part *trackedBatch, res Result) {
 	out := part.newOutcome(p.cfg.Now())
 	out.Class, out.Reason = res.Class, oneLine(res.Reason)
 	if part.lastFailed = out.At; part.firstFailed.IsZero() {
@@ -74,13 +74,13 @@ func (p *push) failPart(part *batchState, res Result) {
 }
 
 // finishReported finishes a batch or a part after the commit of its final outcome.
-func (p *push) finishReported(bs *batchState) {
-	if bs.partOf == nil {
+func (p *push) finishReported(bs *trackedBatch) {
+	if bs.pushed.partOf == nil {
 		p.run.finish(bs)
 		return
 	}
-	bs.partOf.parts--
-	p.continueWhole(bs.partOf)
+	bs.pushed.partOf.parts--
+	p.continueWhole(bs.pushed.partOf)
 }
 
 // continueWhole finishes the batch or retries its rest, once all parts are committed.

@@ -39,10 +39,10 @@ type pull struct {
 	toGiveUp        fifo[*message]
 	giveUpAt        time.Time // not before
 
-	unblocked  fifo[*batchState] // freed by their lanes since the last start
-	parkedList []*batchState     // wait for an operator, in the order of their parking
-	toUnpark   fifo[*batchState] // an operator has asked for them since the last start
-	wakeAt     time.Time         // zero if no timer is needed
+	unblocked  fifo[*trackedBatch] // freed by their lanes since the last start
+	parkedList []*trackedBatch     // wait for an operator, in the order of their parking
+	toUnpark   fifo[*trackedBatch] // an operator has asked for them since the last start
+	wakeAt     time.Time           // zero if no timer is needed
 
 	calls    []*call                  // wait for the reader
 	watchers map[string]chan struct{} // by node
@@ -57,7 +57,7 @@ type pull struct {
 
 // message is a batch of a queue, which is always one event.
 type message struct {
-	*batchState
+	*trackedBatch
 	position event.Position
 	state    messageState
 	since    time.Time     // when it became ready, by the cluster's clock
@@ -115,13 +115,13 @@ func (p *pull) delayOf(b *Batch) (time.Duration, bool) {
 }
 
 // A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried the head.
-func (*pull) mayBeStuck(*batchState) bool { return true }
+func (*pull) mayBeStuck(*trackedBatch) bool { return true }
 
 // Workers cannot rate-limit a key.
 func (*pull) heldUntil(uint64) (time.Time, bool) { return time.Time{}, false }
 
-func (p *pull) enter(bs *batchState, prior Prior) {
-	m := &message{batchState: bs, position: bs.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
+func (p *pull) enter(bs *trackedBatch, prior Prior) {
+	m := &message{trackedBatch: bs, position: bs.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
 	bs.attempts, bs.firstFailed, bs.lastFailed = prior.Attempts, prior.FirstFailed, prior.LastFailed
 	p.messages[bs.first] = m
 	p.counts[blocked]++
@@ -144,7 +144,7 @@ func (p *pull) enter(bs *batchState, prior Prior) {
 }
 
 func (p *pull) resumeLease(m *message, prior Prior) {
-	p.run.memory.unload(m.batchState)
+	p.run.memory.unload(m.trackedBatch)
 	p.setState(m, leased)
 	left := prior.RetryAfter - max(0, p.cfg.Now().Sub(prior.LastFailed))
 	if mutant.On(mutant.LeasesForgotten) {
@@ -180,7 +180,7 @@ func (p *pull) nextStart() time.Time { return p.wakeAt }
 // The gauges are set by start, after the ended leases have returned.
 func (p *pull) everySecond(time.Time) { p.gaugesDue = true }
 
-func (p *pull) unblock(bs *batchState, _ time.Time) { p.unblocked.push(bs) }
+func (p *pull) unblock(bs *trackedBatch, _ time.Time) { p.unblocked.push(bs) }
 
 // offerUnblocked passes over events that a worker had leased before the channel became ordered.
 func (p *pull) offerUnblocked() {
@@ -193,7 +193,7 @@ func (p *pull) offerUnblocked() {
 
 func (p *pull) endLease(m *message) {
 	m.reason = delivery.LeaseEnded(m.reason)
-	p.run.memory.remember(m.batchState, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, foreign.Text{})
+	p.run.memory.remember(m.trackedBatch, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, foreign.Text{})
 	p.offer(m)
 }
 
@@ -248,7 +248,7 @@ func (*pull) writeFailed(letters []unwrittenLetter) []unwrittenLetter { return l
 // Leases outlast the Run, and serve ends the waiting calls.
 func (*pull) stop(time.Time) {}
 
-func (p *pull) forget(bs *batchState) {
+func (p *pull) forget(bs *trackedBatch) {
 	if m := p.messages[bs.first]; m != nil { // poison never becomes a message
 		p.setState(m, acknowledged)
 		p.counts[acknowledged]--
@@ -275,8 +275,8 @@ func (p *pull) waiting() waitCounts {
 func (p *pull) conclude(m *message, kind delivery.Kind, reason string) {
 	out := m.newOutcome(p.cfg.Now())
 	out.Reason = reason
-	p.run.memory.load(m.batchState, []Delivery{{Seq: m.first, Position: m.position, Accepted: m.accepted}})
-	p.run.resolve(m.batchState, kind, out)
+	p.run.memory.load(m.trackedBatch, []Delivery{{Seq: m.first, Position: m.position, Accepted: m.accepted}})
+	p.run.resolve(m.trackedBatch, kind, out)
 }
 
 // note queues an outcome that leaves m pending. It takes the range, the attempts and the time from m.
@@ -284,7 +284,7 @@ func (p *pull) note(m *message, out Outcome) {
 	own := m.newOutcome(p.cfg.Now())
 	out.First, out.Last, out.Attempts, out.At = own.First, own.Last, own.Attempts, own.At
 	m.lastFailed = out.At
-	p.run.outbox.note(m.batchState, delivery.Failed, out)
+	p.run.outbox.note(m.trackedBatch, delivery.Failed, out)
 }
 
 // leaseHeap orders messages by the end of their lease.

@@ -139,7 +139,7 @@ func (p *pull) lease(m *message, length time.Duration, reason string) Received {
 	if m.deliveries != nil {
 		got.Event = &m.deliveries[0].Event
 	}
-	p.run.memory.unload(m.batchState)
+	p.run.memory.unload(m.trackedBatch)
 	return got
 }
 
@@ -179,7 +179,7 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 	case s.Lease == 0 && (!holds || m.uncommitted > 0 && m.length == 0): // it is back already, or on its way
 	case holds || latest && forgiven:
 		if !holds {
-			p.run.memory.forgetLatest(m.batchState) // the lease has not run out after all
+			p.run.memory.forgetLatest(m.trackedBatch) // the lease has not run out after all
 		}
 		p.setState(m, leased)
 		p.setLease(m, s.Lease, delivery.LeaseChanged(m.reason, s.Lease))

@@ -33,14 +33,14 @@ func (p *pull) giveUp(now time.Time) {
 		p.wakeBy(p.giveUpAt)
 		return
 	}
-	for p.toGiveUp.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.toGiveUp.front().batchState) {
+	for p.toGiveUp.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.toGiveUp.front().trackedBatch) {
 		m := p.toGiveUp.pop()
 		if p.cfg.atMostOnce() {
 			p.conclude(m, delivery.Lost, m.reason)
 			continue
 		}
 		p.run.slots.used++
-		p.run.memory.reserve(m.batchState)
+		p.run.memory.reserve(m.trackedBatch)
 		p.run.background(func() func() {
 			b, err := p.run.deps.Queue.Load(m.first, m.position)
 			if err == nil && p.cfg.Emitter.Queue.Redrive != "" {
@@ -55,17 +55,17 @@ func (p *pull) giveUp(now time.Time) {
 // way of a queue without a redrive.
 func (p *pull) onSpent(m *message, b Batch, err error) {
 	p.run.slots.used--
-	p.run.memory.unreserve(m.batchState)
+	p.run.memory.unreserve(m.trackedBatch)
 	to, cause := p.cfg.Emitter.Queue.Redrive, fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
 	switch {
 	case p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last): // by a discard, or by a late outcome of the previous Run
-		p.run.finish(m.batchState)
+		p.run.finish(m.trackedBatch)
 	case err != nil && !errors.Is(err, ErrNoQueue):
 		p.giveUpLater(m, err)
 		return
 	case err == nil && to != "":
 		p.conclude(m, delivery.Moved, "to the queue "+to)
-	case p.run.parks(m.batchState):
+	case p.run.parks(m.trackedBatch):
 		p.park(m)
 	default:
 		out := m.newOutcome(p.cfg.Now())
@@ -73,8 +73,8 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 			out.Reason = oneLine(m.reason + "; no redrive: " + err.Error())
 		}
 		m.id = b.ID
-		p.run.memory.load(m.batchState, b.Deliveries)
-		p.run.letters.add(m.batchState, delivery.Dead, delivery.ClassLease, cause, out)
+		p.run.memory.load(m.trackedBatch, b.Deliveries)
+		p.run.letters.add(m.trackedBatch, delivery.Dead, delivery.ClassLease, cause, out)
 	}
 	p.trouble = nil
 }
@@ -92,14 +92,13 @@ func (p *pull) giveUpLater(m *message, err error) {
 func (p *pull) park(m *message) {
 	p.setState(m, parked)
 	p.note(m, Outcome{Class: delivery.ClassTransient, Reason: m.reason, Head: m.position, Parked: true})
-	p.run.memory.unload(m.batchState)
-	m.parked = true
-	p.run.stuck[m.batchState] = true
-	p.parkedList = append(p.parkedList, m.batchState)
+	p.run.memory.unload(m.trackedBatch)
+	p.run.stuck[m.trackedBatch] = stuckParked
+	p.parkedList = append(p.parkedList, m.trackedBatch)
 }
 
-func (p *pull) withdraw(match func(*batchState) bool) (withdrawn []*batchState) {
-	take := func(bs *batchState) bool {
+func (p *pull) withdraw(match func(*trackedBatch) bool) (withdrawn []*trackedBatch) {
+	take := func(bs *trackedBatch) bool {
 		if bs.attempts == 0 || !match(bs) {
 			return false
 		}
@@ -111,7 +110,7 @@ func (p *pull) withdraw(match func(*batchState) bool) (withdrawn []*batchState) 
 	return withdrawn
 }
 
-func (p *pull) retryNow(bs *batchState) { p.toUnpark.push(bs) }
+func (p *pull) retryNow(bs *trackedBatch) { p.toUnpark.push(bs) }
 
 func (p *pull) retryAll(time.Time) (stuck int) {
 	stuck = len(p.parkedList)
@@ -134,11 +133,10 @@ func (p *pull) unparkRequested() {
 func (p *pull) unpark(m *message) {
 	if p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last) {
 		m.answer(ReplayResolved, "")
-		p.run.finish(m.batchState)
+		p.run.finish(m.trackedBatch)
 		return
 	}
-	m.parked = false
-	delete(p.run.stuck, m.batchState)
+	delete(p.run.stuck, m.trackedBatch)
 	p.note(m, Outcome{Class: classUnparked, Reason: m.reason})
 	p.run.outbox.afterCommit(func() { m.answer(ReplayDelivered, "the queue offers it once more") })
 	p.makeReady(m)

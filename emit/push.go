@@ -19,18 +19,18 @@ type push struct {
 	joinLimit int       // the most batches in one attempt, if the sink joins them
 
 	// operators (urgent.go)
-	requested  fifo[*batchState] // waiting for a slot
-	hurryUntil time.Time         // see Control.RetryAll
+	requested  fifo[*trackedBatch] // waiting for a slot
+	hurryUntil time.Time           // see Control.RetryAll
 
 	// giving up without an attempt (giveup.go)
 	anyFailed bool      // an attempt of this Run failed
-	givingUp  int       // batches with backlog set
+	givingUp  int       // batches in phaseGivingUp
 	backlogAt time.Time // no backlog is given up before
 	outage    outage
 
 	// for the log, the status and the gauges
 	failures  failureLog
-	limited   int              // batches with limited set
+	limited   int              // batches whose last attempt was rate-limited
 	inherited delivery.Attempt // the latest failure that earlier Runs have left to this one
 }
 
@@ -52,7 +52,7 @@ func (*push) mustRead() bool { return false }
 func (*push) delayOf(*Batch) (time.Duration, bool) { return 0, false }
 
 // A key whose first batch has not failed is merely slow.
-func (*push) mayBeStuck(head *batchState) bool { return head.attempts > 0 }
+func (*push) mayBeStuck(head *trackedBatch) bool { return head.attempts > 0 }
 
 func (p *push) heldUntil(key uint64) (time.Time, bool) {
 	until, listed := p.holds[key]
@@ -70,7 +70,7 @@ func (p *push) wantsMore() bool {
 func (p *push) looksAhead() bool { return p.sched.searching() && p.cfg.Emitter.Batch.Events <= 1 }
 
 // Under at-most-once, deliveries that were already announced are lost.
-func (p *push) enter(bs *batchState, prior Prior) {
+func (p *push) enter(bs *trackedBatch, prior Prior) {
 	if p.cfg.atMostOnce() && (prior.Attempted || prior.Attempts > 0) {
 		out := bs.newOutcome(p.cfg.Now())
 		out.Class, out.Reason = delivery.ClassTransient, "the only attempt was announced and has no outcome"
@@ -93,7 +93,7 @@ func (p *push) enter(bs *batchState, prior Prior) {
 }
 
 // resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
-func (p *push) resume(bs *batchState, prior Prior, now time.Time) {
+func (p *push) resume(bs *trackedBatch, prior Prior, now time.Time) {
 	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = prior.Attempts, prior.FirstFailed, prior.LastFailed, prior.Paused
 	if prior.LastFailed.After(p.inherited.At) {
 		p.inherited = delivery.Attempt{At: prior.LastFailed, Class: prior.Class, Status: prior.Status, Reason: prior.Reason}
@@ -103,7 +103,7 @@ func (p *push) resume(bs *batchState, prior Prior, now time.Time) {
 	p.noteAnswer(bs, failed, prior.Status, prior.RetryAfter)
 }
 
-func (p *push) unblock(bs *batchState, now time.Time) {
+func (p *push) unblock(bs *trackedBatch, now time.Time) {
 	if !p.takeEarly(bs, now) {
 		p.sched.add(bs, now)
 	}
@@ -133,7 +133,7 @@ func (p *push) everySecond(now time.Time) {
 func (p *push) committed(rep report) {
 	switch {
 	case rep.kind == delivery.Attempted:
-		rep.bs.announced = true
+		rep.bs.pushed.announced = true
 		p.launch(rep.bs, "")
 	case rep.kind.Final():
 		p.finishReported(rep.bs)
@@ -143,14 +143,13 @@ func (p *push) committed(rep report) {
 // stop drops the at-most-once announcements that are not proposed yet.
 func (p *push) stop(now time.Time) {
 	for _, bs := range p.run.outbox.dropAnnouncements() {
-		bs.permit.End(now, target.Sent{})
+		bs.pushed.permit.End(now, target.Sent{})
 		p.sched.release(bs)
 	}
 }
 
-func (p *push) forget(bs *batchState) {
-	if bs.backlog {
-		bs.backlog = false
+func (p *push) forget(bs *trackedBatch) {
+	if bs.phase == phaseGivingUp {
 		p.givingUp--
 	}
 	p.setLimited(bs, false)

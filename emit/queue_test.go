@@ -37,7 +37,7 @@ func TestAQueueReadsPastEventsThatHaveUsedUpTheirAttempts(t *testing.T) {
 // No quota counts the return of an event, so repeats must cost nothing.
 func TestALeaseThatIsGivenBackTwiceAtOnceIsCommittedOnce(t *testing.T) {
 	p := newPull(newHarness(t).idleRunner(config()))
-	m := &message{batchState: &batchState{first: 1, last: 1, attempts: 1}, state: leased, index: -1}
+	m := &message{trackedBatch: &trackedBatch{first: 1, last: 1, attempts: 1}, state: leased, index: -1}
 	p.messages[1] = m
 	for range 2 {
 		require.Equal(t, Done, p.settle(Settlement{Receipt: Receipt{1, 1}}, "worker"))

@@ -62,8 +62,8 @@ type runner struct {
 	slots      slots
 
 	// the unresolved batches
-	admitted fifo[*batchState] // in log order, starting with the oldest unresolved
-	waiting  int               // admitted and not done
+	admitted fifo[*trackedBatch] // in log order, starting with the oldest unresolved
+	waiting  int                 // admitted and not done
 	loan     loan
 	spill    spill
 	delays   delays
@@ -72,8 +72,8 @@ type runner struct {
 
 	// their order
 	lanes       *lanes
-	stuck       map[*batchState]bool // have failed, and are in a lane
-	behindStuck int                  // batches behind them, counted every second
+	stuck       map[*trackedBatch]stuckState // have failed, and are in a lane
+	behindStuck int                          // batches behind them, counted every second
 
 	began     time.Time
 	leaseLost bool
@@ -96,7 +96,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		lanes:    newLanes(cfg.Order),
 		slots:    slots{size: cfg.Emitter.Concurrency},
 		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
-		stuck:    map[*batchState]bool{},
+		stuck:    map[*trackedBatch]stuckState{},
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()

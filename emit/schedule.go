@@ -9,7 +9,7 @@ import (
 // schedule holds the batches not blocked by a lane. It has a queue of first attempts, a queue of due
 // retries, and a heap of retries that are not due yet.
 type schedule struct {
-	first, again fifo[*batchState]
+	first, again fifo[*trackedBatch]
 	waiting      retryHeap
 
 	slots            *slots
@@ -35,7 +35,7 @@ const (
 func (s *schedule) searching() bool { return s.oldestFailed >= burstFailures }
 
 // learn notes whether the attempt at bs has failed. Call it before the attempt is counted.
-func (s *schedule) learn(bs *batchState, failed bool) {
+func (s *schedule) learn(bs *trackedBatch, failed bool) {
 	switch {
 	case bs.attempts > 0 && failed:
 		s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots.size) // first attempts go ahead
@@ -43,7 +43,7 @@ func (s *schedule) learn(bs *batchState, failed bool) {
 			s.preferNewestRetry()
 		}
 	case bs.attempts > 0:
-	case bs.origin != oldest:
+	case bs.pushed.origin != oldest:
 		s.search.learn(bs, failed)
 	case failed:
 		s.oldestFailed++
@@ -69,8 +69,8 @@ func (s *schedule) preferNewestRetry() {
 }
 
 // remove takes the matching retries out of the schedule, and returns them.
-func (s *schedule) remove(match func(*batchState) bool) (removed []*batchState) {
-	take := func(bs *batchState) bool {
+func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBatch) {
+	take := func(bs *trackedBatch) bool {
 		if !match(bs) {
 			return false
 		}
@@ -85,7 +85,7 @@ func (s *schedule) remove(match func(*batchState) bool) (removed []*batchState) 
 }
 
 // add puts bs into the appropriate queue.
-func (s *schedule) add(bs *batchState, now time.Time) {
+func (s *schedule) add(bs *trackedBatch, now time.Time) {
 	switch {
 	case bs.due.After(now):
 		heap.Push(&s.waiting, bs)
@@ -99,7 +99,7 @@ func (s *schedule) add(bs *batchState, now time.Time) {
 // promoteDue moves due batches from the heap to their queue.
 func (s *schedule) promoteDue(now time.Time) {
 	for len(s.waiting) > 0 && !s.waiting[0].due.After(now) {
-		s.add(heap.Pop(&s.waiting).(*batchState), now)
+		s.add(heap.Pop(&s.waiting).(*trackedBatch), now)
 	}
 }
 
@@ -121,7 +121,7 @@ func (s *schedule) offers(retry bool) bool {
 }
 
 // queue returns the queue of due retries, or that of first attempts.
-func (s *schedule) queue(retry bool) *fifo[*batchState] {
+func (s *schedule) queue(retry bool) *fifo[*trackedBatch] {
 	if retry {
 		return &s.again
 	}
@@ -129,7 +129,7 @@ func (s *schedule) queue(retry bool) *fifo[*batchState] {
 }
 
 // choose returns the chosen queue, which must be non-empty, and the index of its next batch.
-func (s *schedule) choose(retry bool) (q *fifo[*batchState], i int, from origin) {
+func (s *schedule) choose(retry bool) (q *fifo[*trackedBatch], i int, from origin) {
 	if retry {
 		return &s.again, 0, oldest
 	}
@@ -140,49 +140,54 @@ func (s *schedule) choose(retry bool) (q *fifo[*batchState], i int, from origin)
 }
 
 // front returns the next batch of the chosen queue, which must be non-empty.
-func (s *schedule) front(retry bool) *batchState {
+func (s *schedule) front(retry bool) *trackedBatch {
 	q, i, _ := s.choose(retry)
 	return q.all()[i]
 }
 
 // pop removes and returns the result of front.
-func (s *schedule) pop(retry bool) *batchState {
+func (s *schedule) pop(retry bool) *trackedBatch {
 	q, i, from := s.choose(retry)
 	bs := q.take(i)
-	if bs.origin = from; from == sample {
+	if bs.pushed.origin = from; from == sample {
 		s.search.samples++
 	}
 	return bs
 }
 
 // pick removes the result of front and assigns it a slot.
-func (s *schedule) pick(retry bool) *batchState {
+func (s *schedule) pick(retry bool) *trackedBatch {
 	bs := s.pop(retry)
 	switch {
 	case retry:
 		s.slots.retries++
-	case bs.origin == oldest:
+	case bs.pushed.origin == oldest:
 		s.owed, s.sinceOldest = max(0, s.owed-1), 0
 	default:
 		s.owed, s.sinceOldest = max(0, s.owed-1), s.sinceOldest+1
 	}
 	s.slots.used++
 	s.lastPickWasRetry = retry
-	bs.retry = retry
+	bs.phase = phaseSending
+	if retry {
+		bs.phase = phaseRetrying
+	}
 	return bs
 }
 
 // release frees the slot of bs.
-func (s *schedule) release(bs *batchState) {
+func (s *schedule) release(bs *trackedBatch) {
 	s.slots.used--
-	if bs.retry {
+	if bs.phase == phaseRetrying {
 		s.slots.retries--
-		bs.retry = false
+	}
+	if bs.phase != phaseGivingUp {
+		bs.phase = phaseWaiting
 	}
 }
 
 // retryHeap orders batches by due time, then by age.
-type retryHeap []*batchState
+type retryHeap []*trackedBatch
 
 func (h retryHeap) Len() int { return len(h) }
 func (h retryHeap) Less(i, j int) bool {
@@ -192,7 +197,7 @@ func (h retryHeap) Less(i, j int) bool {
 	return h[i].first < h[j].first
 }
 func (h retryHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*batchState)) }
+func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*trackedBatch)) }
 func (h *retryHeap) Pop() any {
 	old := *h
 	n := len(old) - 1

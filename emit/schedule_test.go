@@ -55,7 +55,7 @@ func TestAQueueBehavesAsASliceAndGivesItsMemoryBack(t *testing.T) {
 func scheduleOf(firsts, retries int) *schedule {
 	s := &schedule{slots: &slots{size: 2}}
 	for i := range retries + firsts {
-		s.add(&batchState{first: uint64(i + 1), attempts: map[bool]uint32{true: 1}[i < retries]}, time.Time{})
+		s.add(&trackedBatch{first: uint64(i + 1), attempts: map[bool]uint32{true: 1}[i < retries]}, time.Time{})
 	}
 	return s
 }
@@ -99,12 +99,12 @@ func TestASearchFindsAllGoodEventsBetweenTwoBurstsOfFailingOnes(t *testing.T) {
 func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
 	s, now := &schedule{slots: new(slots)}, time.Now()
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(40) {
-		s.add(&batchState{first: uint64(i), attempts: 1, due: now.Add(time.Duration(1 + i/4))}, now)
+		s.add(&trackedBatch{first: uint64(i), attempts: 1, due: now.Add(time.Duration(1 + i/4))}, now)
 	}
-	require.Len(t, s.remove(func(bs *batchState) bool { return bs.first%3 == 0 }), 14)
+	require.Len(t, s.remove(func(bs *trackedBatch) bool { return bs.first%3 == 0 }), 14)
 	s.promoteDue(now.Add(5))
 	var got []uint64
-	for bs := s.takeOldest(func(*batchState) bool { return true }); bs != nil; bs = s.takeOldest(func(bs *batchState) bool { return bs.first < 25 }) {
+	for bs := s.takeOldest(func(*trackedBatch) bool { return true }); bs != nil; bs = s.takeOldest(func(bs *trackedBatch) bool { return bs.first < 25 }) {
 		got = append(got, bs.first)
 	}
 	require.Equal(t, []uint64{1, 2, 4, 5, 7, 8, 10, 11, 13, 14, 16, 17, 19, 20, 22, 23}, got)
@@ -114,11 +114,11 @@ func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
 func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {
 	for removed := range uint64(20) {
 		s, now := &schedule{slots: &slots{size: 2}}, time.Now()
-		s.add(&batchState{attempts: 1}, now)
+		s.add(&trackedBatch{attempts: 1}, now)
 		for _, i := range rand.New(rand.NewPCG(removed, 2)).Perm(19) {
-			s.add(&batchState{first: uint64(i + 1), attempts: 1, due: now.Add(time.Duration(i + 1))}, now)
+			s.add(&trackedBatch{first: uint64(i + 1), attempts: 1, due: now.Add(time.Duration(i + 1))}, now)
 		}
-		require.Len(t, s.remove(func(bs *batchState) bool { return bs.first == removed }), 1)
+		require.Len(t, s.remove(func(bs *trackedBatch) bool { return bs.first == removed }), 1)
 		s.promoteDue(now.Add(time.Second))
 		rest := s.attempts(19, func(uint64) bool { return false })
 		require.IsIncreasing(t, rest)
@@ -130,7 +130,7 @@ func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {
 func TestAfterAFailedRetryTheNewestEventGoesNextWhereverItWaits(t *testing.T) {
 	s := &schedule{slots: &slots{size: 2}}
 	for _, first := range []uint64{1, 2, 9, 3} {
-		s.add(&batchState{first: first, attempts: 1}, time.Time{})
+		s.add(&trackedBatch{first: first, attempts: 1}, time.Time{})
 	}
 	require.Equal(t, []uint64{1, 9, 2, 3}, s.attempts(4, func(first uint64) bool { return first == 1 }))
 }

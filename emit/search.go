@@ -25,7 +25,7 @@ type search struct {
 }
 
 // next returns the index of the batch to try. The queue is roughly in log order, and must not be empty.
-func (s *search) next(queue []*batchState) (int, origin) {
+func (s *search) next(queue []*trackedBatch) (int, origin) {
 	switch above := sort.Search(len(queue), func(i int) bool { return queue[i].first > s.found }); {
 	case s.up && above < len(queue):
 		return above, neighbour
@@ -38,11 +38,11 @@ func (s *search) next(queue []*batchState) (int, origin) {
 	return int(place * float64(len(queue))), sample
 }
 
-func (s *search) learn(bs *batchState, failed bool) {
+func (s *search) learn(bs *trackedBatch, failed bool) {
 	switch {
-	case bs.origin == sample && !failed:
+	case bs.pushed.origin == sample && !failed:
 		s.found, s.up, s.down = bs.first, true, true
-	case bs.origin == sample || !failed:
+	case bs.pushed.origin == sample || !failed:
 	case bs.first > s.found:
 		s.up = false
 	default:

@@ -9,6 +9,21 @@ import (
 	"penstock/internal/foreign"
 )
 
+// stuckState says how a batch that has failed blocks its lanes. It is independent of the batch's phase: a stuck batch stays
+// so during its further attempts.
+//
+//	notStuck ── a failure ──> stuckRetrying ── its retries are used up ──> stuckParked
+//
+// A batch may skip stuckRetrying, and a later failure may show that it has retries left after all. It is no longer stuck
+// once it leaves its lanes, or a queue offers it again.
+type stuckState uint8
+
+const (
+	notStuck stuckState = iota // so runner.stuck has no entry
+	stuckRetrying
+	stuckParked
+)
+
 // Control lets operators look into a Run and retry a stuck batch: one that has failed and blocks a lane.
 // It serves one Run, and is safe for concurrent use.
 type Control struct {
@@ -70,7 +85,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	own := r.find(seq)
 	if own == nil {
 		unread := []Delivery{{OrderKey: orderKey}}
-		own = &batchState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
+		own = &trackedBatch{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
 	status := r.deps.Target.Status()
 	heldUntil, _ := r.mode.heldUntil(own.key)
@@ -105,9 +120,9 @@ func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration
 }
 
 // find returns the unfinished batch that contains seq, or nil.
-func (r *runner) find(seq uint64) *batchState {
+func (r *runner) find(seq uint64) *trackedBatch {
 	for _, bs := range slices.Backward(r.admitted.all()) { // its poison part comes first
-		if bs.first <= seq && seq <= bs.last && !bs.done {
+		if bs.first <= seq && seq <= bs.last && bs.phase != phaseFinished {
 			return bs
 		}
 	}
@@ -133,9 +148,9 @@ func (c *Control) Retry(ctx context.Context, seq uint64) ReplayStatus {
 func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
 	bs := r.find(seq)
 	switch {
-	case !r.stuck[bs] || bs.blocked > 0 || !r.mayStart():
+	case r.stuck[bs] == notStuck || bs.blocked > 0 || !r.mayStart():
 		answer <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
-	case len(r.mode.withdraw(func(queued *batchState) bool { return queued == bs })) == 0:
+	case len(r.mode.withdraw(func(queued *trackedBatch) bool { return queued == bs })) == 0:
 		answer <- ReplayStatus{State: ReplayInProgress}
 	default:
 		bs.operator = answer
@@ -144,7 +159,7 @@ func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
 }
 
 // answer tells the waiting operator, if there is one.
-func (bs *batchState) answer(state ReplayState, detail string) {
+func (bs *trackedBatch) answer(state ReplayState, detail string) {
 	if bs.operator != nil {
 		bs.operator <- ReplayStatus{State: state, Detail: detail}
 		bs.operator = nil
@@ -157,7 +172,7 @@ func (r *runner) dropDiscarded() {
 	if r.cfg.Resolved == nil || len(r.stuck) == 0 {
 		return
 	}
-	discarded := func(bs *batchState) bool {
+	discarded := func(bs *trackedBatch) bool {
 		return bs.attempts > 0 && bs.keys != nil && r.cfg.Resolved(bs.first, bs.last)
 	}
 	for _, bs := range r.mode.withdraw(discarded) {
@@ -169,8 +184,8 @@ func (r *runner) dropDiscarded() {
 // for which a lane has been stuck.
 func (r *runner) stuckTotals() (parked, behind int, longest time.Duration) {
 	now := r.cfg.Now()
-	for bs := range r.stuck {
-		if bs.parked {
+	for bs, state := range r.stuck {
+		if state == stuckParked {
 			parked++
 		}
 		for _, key := range bs.keys {
@@ -183,6 +198,6 @@ func (r *runner) stuckTotals() (parked, behind int, longest time.Duration) {
 
 // parks reports whether bs blocks its lanes instead of becoming a dead letter. Poison is never parked,
 // because waiting cannot help it.
-func (r *runner) parks(bs *batchState) bool {
+func (r *runner) parks(bs *trackedBatch) bool {
 	return bs.keys != nil && r.cfg.OnKeyFailure == "park"
 }

@@ -6,16 +6,17 @@ import (
 	"penstock/emit/target"
 )
 
-func (p *push) withdraw(match func(*batchState) bool) []*batchState { return p.sched.remove(match) }
+func (p *push) withdraw(match func(*trackedBatch) bool) []*trackedBatch { return p.sched.remove(match) }
 
-func (p *push) retryNow(bs *batchState) { p.requested.push(bs) }
+func (p *push) retryNow(bs *trackedBatch) { p.requested.push(bs) }
 
 // startRequested gives free slots to the attempts that operators have asked for.
 func (p *push) startRequested(now time.Time) {
 	for p.requested.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.requested.front()) {
 		p.run.slots.used++
 		bs := p.requested.pop()
-		bs.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
+		bs.phase = phaseSending
+		bs.pushed.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
 		p.launch(bs, "")
 	}
 }
@@ -42,8 +43,8 @@ const hurryFor = time.Minute
 func (p *push) retryAll(now time.Time) (stuck int) {
 	p.hurryUntil = now.Add(hurryFor)
 	others := 0
-	p.hurry(now, func(bs *batchState) bool {
-		if p.run.stuck[bs] {
+	p.hurry(now, func(bs *trackedBatch) bool {
+		if p.run.stuck[bs] != notStuck {
 			stuck++
 			return true
 		}
@@ -57,13 +58,13 @@ func (p *push) retryAll(now time.Time) (stuck int) {
 func (p *push) hurryRest(now time.Time) {
 	if now.Before(p.hurryUntil) {
 		p.hurryUntil = time.Time{}
-		p.hurry(now, func(*batchState) bool { return true })
+		p.hurry(now, func(*trackedBatch) bool { return true })
 	}
 }
 
 // hurry makes the chosen retries due.
-func (p *push) hurry(now time.Time, chosen func(*batchState) bool) {
-	for _, bs := range p.sched.remove(func(bs *batchState) bool { return bs.attempts > 0 && !bs.limited && chosen(bs) }) {
+func (p *push) hurry(now time.Time, chosen func(*trackedBatch) bool) {
+	for _, bs := range p.sched.remove(func(bs *trackedBatch) bool { return bs.attempts > 0 && !bs.pushed.limited && chosen(bs) }) {
 		bs.due = time.Time{}
 		p.sched.add(bs, now)
 	}
