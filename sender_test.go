@@ -41,5 +41,5 @@ func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
 			askers = append(askers, s.path)
 		}
 	}
-	require.Equal(t, []string{"emit/attempt.go", "emit/replay.go", "emit/trial.go", "emit/urgent.go"}, askers)
+	require.Equal(t, []string{"emit/chooser.go", "emit/replay.go", "emit/trial.go", "emit/urgent.go"}, askers)
 }

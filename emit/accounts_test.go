@@ -111,7 +111,7 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.look(func(r *runner) {
 				assert.Zero(t, r.counts(), "seed %d", seed)
-				assert.Zero(t, r.slots.used+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.push().holds)+len(r.spill.byKey), "seed %d", seed)
+				assert.Zero(t, r.slots.used+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.push().chooser.holds)+len(r.spill.byKey), "seed %d", seed)
 			})
 			noError(t, stop)
 		})

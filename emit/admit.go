@@ -208,3 +208,5 @@ func (r *runner) exceedsMemory(bs *trackedBatch) bool {
 	}
 	return bs.deliveries == nil && others > 0 && !r.memory.fits(need)
 }
+
+func (r *runner) shed(bs *trackedBatch) { r.memory.shed(bs) }

@@ -37,9 +37,9 @@ func (r *runner) readAhead() (reads int) {
 func TestAnEmitterReadsAheadOnlyAsFarAsItCanUse(t *testing.T) {
 	total := func(r *runner) { r.cfg.Order, r.lanes.order = spec.OrderTotal, spec.OrderTotal }
 	search := func(r *runner) {
-		r.push().sched.oldestFailed, r.cfg.MaxWaiting, r.cfg.Emitter.Batch.Events = burstFailures, 70, 1
+		r.push().chooser.headFailures, r.cfg.MaxWaiting, r.cfg.Emitter.Batch.Events = burstFailures, 70, 1
 	}
-	joins := func(r *runner) { r.deps.Target = NewTarget(r.cfg, joiner{}, r.deps.Lease, nil) }
+	joins := func(r *runner) { r.setTarget(NewTarget(r.cfg, joiner{}, r.deps.Lease, nil)) }
 	for name, c := range map[string]struct {
 		change        func(*runner)
 		reads, loaded int

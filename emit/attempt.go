@@ -19,16 +19,14 @@ type attemptDone struct {
 	cause      string // if set, the reason to give up without an attempt
 }
 
-// throttlePoll is the polling interval when it is unknown when the throttle will admit an attempt.
-const throttlePoll = 50 * time.Millisecond
-
 // startAttempts fills the free slots.
 func (p *push) startAttempts(now time.Time) {
 	p.wakeAt = time.Time{}
 	p.startRequested(now)
 	p.giveUpSpent(now)
-	for p.run.mayStart() && p.sched.ready() {
-		bs := p.admitNext(now)
+	for p.run.mayStart() {
+		bs, askAgain := p.chooser.next(now)
+		p.wakeAt = earliest(p.wakeAt, askAgain)
 		if bs == nil {
 			return
 		}
@@ -43,41 +41,6 @@ func (p *push) startAttempts(now time.Time) {
 		}
 		p.launch(bs, "")
 	}
-}
-
-// admitNext takes the next batch that the throttle admits. If there is none, it returns nil and sets
-// wakeAt. It tries both queues, because the throttle may stop only one of them.
-func (p *push) admitNext(now time.Time) *trackedBatch {
-	p.deferHeld(now)
-	turn := p.sched.next()
-	for _, retry := range [...]bool{turn, !turn} {
-		if !p.sched.offers(retry) || p.run.exceedsMemory(p.sched.front(retry)) {
-			continue
-		}
-		permit, again := p.run.deps.Target.Admit(now, p.request(p.sched.front(retry), retry))
-		if permit.Granted() {
-			bs := p.sched.pick(retry)
-			bs.pushed.permit = permit
-			return bs
-		}
-		if again.IsZero() {
-			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
-		}
-		if p.wakeAt.IsZero() || again.Before(p.wakeAt) {
-			p.wakeAt = again
-		}
-	}
-	return nil
-}
-
-func (p *push) request(bs *trackedBatch, retry bool) target.Request {
-	q := target.Request{Kind: target.First, Key: bs.key, Limited: bs.pushed.limited}
-	if retry {
-		q.Kind = target.Retry
-	} else if p.cfg.atMostOnce() {
-		q.Kind = target.Only
-	}
-	return q
 }
 
 // launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
@@ -108,9 +71,9 @@ func (p *push) onAttempt(d attemptDone) {
 		}
 	}
 	if d.sent.Fate == target.Answered {
-		p.sched.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
+		p.chooser.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
 	}
-	p.sched.release(bs)
+	p.run.slots.release(bs)
 	if d.sent.OK || d.sent.Failures != nil {
 		p.joinLimit = min(2*p.joinLimit, max(1, p.cfg.Emitter.Batch.Events))
 	}
@@ -145,7 +108,7 @@ func (p *push) putBack(bs *trackedBatch, now time.Time) {
 		bs.phase = phaseWaiting
 		p.givingUp--
 	}
-	p.sched.add(bs, now)
+	p.schedule.add(bs, now)
 }
 
 // onSent acts on an attempt that may have reached the destination.
@@ -155,7 +118,7 @@ func (p *push) onSent(bs *trackedBatch, sent *target.Sent, now time.Time) {
 		p.onDelivered(bs)
 	case cutOff && !p.cfg.atMostOnce():
 		// This does not count as an attempt. The delivery stays pending for the next Run.
-		p.sched.add(bs, now)
+		p.schedule.add(bs, now)
 	case sent.Failures != nil:
 		p.divide(bs, sent.Result)
 	case cutOff:
@@ -232,7 +195,7 @@ func (p *push) retryLater(bs *trackedBatch, out Outcome) {
 	p.run.outbox.note(bs, delivery.Failed, out)
 	now := time.Now()
 	bs.due = now.Add(next.At.Sub(bs.lastFailed))
-	p.sched.add(bs, now)
+	p.schedule.add(bs, now)
 	p.run.memory.shed(bs)
 }
 

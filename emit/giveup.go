@@ -1,7 +1,6 @@
 package emit
 
 import (
-	"container/heap"
 	"fmt"
 	"time"
 
@@ -26,11 +25,11 @@ func (p *push) giveUpBacklog(now time.Time) {
 		return
 	}
 	healthy := p.run.deps.Target.Status().Healthy(now)
-	if healthy && len(p.sched.waiting) == 0 {
+	if healthy && len(p.schedule.notDue) == 0 {
 		return
 	}
 	for p.mayGiveUp() && p.cfg.Overfull() {
-		bs := p.sched.takeOldest(func(bs *trackedBatch) bool {
+		bs := p.schedule.takeOldest(func(bs *trackedBatch) bool {
 			return !p.run.exceedsMemory(bs) && (!healthy || bs.attempts >= keepsFailing)
 		})
 		if bs == nil {
@@ -64,9 +63,9 @@ func (p *push) mayGiveUp() bool {
 	return p.run.mayStart() && p.givingUp < backlogAhead && p.run.slots.anyFree()
 }
 
-// startGivingUp loads the payload of bs in order to write its dead letters. bs must hold a slot.
+// startGivingUp loads the payload of bs in order to write its dead letters. A slot must be free.
 func (p *push) startGivingUp(bs *trackedBatch, cause string) {
-	bs.phase = phaseGivingUp
+	p.run.slots.take(bs, phaseGivingUp)
 	p.givingUp++
 	p.launch(bs, cause)
 }
@@ -78,23 +77,6 @@ func (p *push) onBacklog(bs *trackedBatch, cause string) {
 		out.Status, out.Reason = bs.history[n-1].Status, bs.history[n-1].Reason
 	}
 	p.run.letters.add(bs, delivery.Dead, delivery.ClassTransient, cause, out)
-}
-
-// takeOldest assigns a slot to roughly the oldest waiting batch, if take accepts it. Retries come first,
-// because they have waited longest.
-func (s *schedule) takeOldest(take func(*trackedBatch) bool) (bs *trackedBatch) {
-	switch again, waiting := s.again.len(), len(s.waiting); {
-	case again > 0 && take(s.again.front()):
-		bs = s.again.pop()
-	case again == 0 && waiting > 0 && take(s.waiting[0]):
-		bs = heap.Pop(&s.waiting).(*trackedBatch)
-	case again+waiting == 0 && s.first.len() > 0 && take(s.first.front()):
-		bs = s.first.pop()
-	default:
-		return nil
-	}
-	s.slots.used++
-	return bs
 }
 
 // outage samples the end of the backlog while the breaker is open, oldest sample first.
@@ -125,11 +107,11 @@ func (p *push) giveUpSpent(now time.Time) {
 	p.markOutage(now, ttl)
 	outlived := func(bs *trackedBatch) bool { return p.outlived(bs, status.OpenSince, now, ttl) }
 	if !now.Before(p.outage.sortAt) { // retries do not wait in the order of their age
-		p.outage.sortAt = now.Add(max(visitEvery(p.sched.again.len()), ttl/(outageMarks*outageMarks)))
-		p.sched.again.moveToFront(outlived)
+		p.outage.sortAt = now.Add(max(visitEvery(p.schedule.retries.len()), ttl/(outageMarks*outageMarks)))
+		p.schedule.retries.moveToFront(outlived)
 	}
 	for p.mayGiveUp() {
-		bs := p.sched.takeFront(outlived)
+		bs := p.schedule.takeFront(outlived)
 		if bs == nil {
 			return
 		}
@@ -172,16 +154,4 @@ func (o *outage) tipAt(at time.Time) (tip uint64) {
 		tip = m.tip
 	}
 	return tip
-}
-
-// takeFront assigns a slot to the head of either ready queue, if take accepts it.
-func (s *schedule) takeFront(take func(*trackedBatch) bool) *trackedBatch {
-	for _, q := range [...]*fifo[*trackedBatch]{&s.again, &s.first} {
-		if q.len() > 0 && take(q.front()) {
-			bs := q.pop()
-			s.slots.used++
-			return bs
-		}
-	}
-	return nil
 }

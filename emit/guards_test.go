@@ -23,6 +23,11 @@ func (w *harness) idleRunner(cfg Config) *runner {
 
 func (r *runner) push() *push { return r.mode.(*push) }
 
+func (r *runner) setTarget(to *target.Target) {
+	r.deps.Target = to
+	r.push().chooser.throttle = to
+}
+
 func seqsOf(deliveries []Delivery) (seqs []uint64) {
 	for _, d := range deliveries {
 		seqs = append(seqs, d.Seq)
@@ -221,7 +226,7 @@ func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 		"a held volume": func(r *runner) { r.letters.held = true },
 		"no free slot":  func(r *runner) { r.slots.used = r.slots.size },
 		"a closed breaker": func(r *runner) {
-			r.deps.Target = NewTarget(r.cfg, nil, r.deps.Lease, nil)
+			r.setTarget(NewTarget(r.cfg, nil, r.deps.Lease, nil))
 		},
 		"within the limits": func(r *runner) { r.cfg.Emitter.Retry.TTL, r.cfg.Overfull = 0, func() bool { return false } },
 	} {

@@ -33,11 +33,11 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 // noteAnswer holds the key of bs if its attempt at the given time was rate-limited.
 func (p *push) noteAnswer(bs *trackedBatch, at time.Time, status int, retryAfter time.Duration) {
 	p.setLimited(bs, target.RateLimited(status, retryAfter))
-	if !bs.pushed.limited || bs.key == 0 || len(p.holds) >= p.cfg.MaxWaiting {
+	if !bs.pushed.limited || bs.key == 0 || len(p.chooser.holds) >= p.cfg.MaxWaiting {
 		return
 	}
-	if until := at.Add(target.RetryDelay(p.cfg.Emitter.Retry, bs.seed, 1, retryAfter)); until.After(p.holds[bs.key]) {
-		p.holds[bs.key] = until
+	if until := at.Add(target.RetryDelay(p.cfg.Emitter.Retry, bs.seed, 1, retryAfter)); until.After(p.chooser.holds[bs.key]) {
+		p.chooser.holds[bs.key] = until
 	}
 }
 
@@ -49,19 +49,4 @@ func (p *push) setLimited(bs *trackedBatch, limited bool) {
 		p.limited--
 	}
 	bs.pushed.limited = limited
-}
-
-// deferHeld makes the next batches of both queues wait while their keys are held.
-func (p *push) deferHeld(now time.Time) {
-	if len(p.holds) == 0 {
-		return
-	}
-	for _, retry := range [...]bool{false, true} {
-		for p.sched.offers(retry) && p.holds[p.sched.front(retry).key].After(now) {
-			bs := p.sched.pop(retry)
-			bs.due = p.holds[bs.key]
-			p.sched.add(bs, now)
-			p.run.memory.shed(bs)
-		}
-	}
 }

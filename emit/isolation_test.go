@@ -76,48 +76,6 @@ func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 	})
 }
 
-func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
-	s := schedule{slots: &slots{size: 8}}
-	now := time.Now()
-	for i := range 20 {
-		s.add(&trackedBatch{first: uint64(i), attempts: 1}, now)
-		s.add(&trackedBatch{first: uint64(100 + i)}, now)
-	}
-	var picked []*trackedBatch
-	for s.ready() {
-		picked = append(picked, s.pick(s.next()))
-	}
-	require.Len(t, picked, 8)
-	require.Equal(t, 4, s.slots.retries)
-	for _, w := range picked {
-		if w.phase != phaseRetrying { // first attempts end, retries hang
-			s.release(w)
-			next := s.pick(s.next())
-			require.False(t, next.phase == phaseRetrying)
-		}
-	}
-	idle := schedule{slots: &slots{size: 8}}
-	for i := range 20 {
-		idle.add(&trackedBatch{first: uint64(i), attempts: 1}, now)
-	}
-	for idle.offers(true) {
-		idle.pick(true)
-	}
-	require.Equal(t, 4, idle.slots.used, "also while no first attempt waits")
-	one := schedule{slots: &slots{size: 1}}
-	for i := range 4 {
-		one.add(&trackedBatch{first: uint64(i), attempts: 1}, now)
-		one.add(&trackedBatch{first: uint64(100 + i)}, now)
-	}
-	var kinds []bool
-	for range 6 {
-		w := one.pick(one.next())
-		kinds = append(kinds, w.phase == phaseRetrying)
-		one.release(w)
-	}
-	require.Equal(t, []bool{true, false, true, false, true, false}, kinds, "a single slot alternates")
-}
-
 func TestWindowBoundsTheReadAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)

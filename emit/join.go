@@ -30,7 +30,7 @@ func (bs *trackedBatch) events() int {
 
 // fillsJoin reports whether more batches should be read, so that the next attempt is full.
 func (p *push) fillsJoin() bool {
-	queued := p.sched.first.all()
+	queued := p.schedule.firstAttempts.all()
 	return len(queued) > 0 && len(queued)*queued[len(queued)-1].events() < p.cfg.Emitter.Batch.Events && p.joins()
 }
 
@@ -44,7 +44,10 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 	if p.joinLimit < 2 || leader.pushed.alone || ordered && leader.phase == phaseRetrying || !p.joins() {
 		return nil
 	}
-	queue := p.sched.queue(leader.phase == phaseRetrying)
+	queue := p.schedule.queue(firstQueue)
+	if leader.phase == phaseRetrying {
+		queue = p.schedule.queue(retryQueue)
+	}
 	j, behind := &join{leader: leader}, p.run.lanes.walk()
 	events, bytes := p.cfg.Emitter.Batch.Events, cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
 	fits := func(bs *trackedBatch) bool {
@@ -120,7 +123,7 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 		}
 	}
 	for _, bs := range slices.Backward(again) {
-		p.sched.queue(bs.attempts > 0).pushFront(bs)
+		p.schedule.queue(queueOf(bs)).pushFront(bs)
 	}
 }
 

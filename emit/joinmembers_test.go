@@ -17,7 +17,8 @@ func (w *harness) joining(order spec.Order) *runner {
 	cfg := joinConfig(order)
 	cfg.Emitter.Concurrency = 1
 	r := w.idleRunner(cfg)
-	r.deps.Target, r.push().joinLimit = NewTarget(cfg, joiner{w}, w, nil), 8
+	r.setTarget(NewTarget(cfg, joiner{w}, w, nil))
+	r.push().joinLimit = 8
 	w.addAlike(5, 1)
 	for _, b := range w.batches {
 		r.admit(b)
@@ -51,7 +52,7 @@ func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
 		"a suspect member":     {func(r *runner) { r.find(3).pushed.alone = true }, 2, 2},
 		"a member that failed": {func(r *runner) { r.find(3).attempts = 1 }, 5, 2},
 		"retries": {func(r *runner) {
-			r.push().sched.again, r.push().sched.first = r.push().sched.first, r.push().sched.again
+			r.push().schedule.retries, r.push().schedule.firstAttempts = r.push().schedule.firstAttempts, r.push().schedule.retries
 		}, 5, 1},
 	} {
 		for order, want := range map[spec.Order]int{spec.OrderNone: c.unordered, spec.OrderKey: c.ordered} {
@@ -95,7 +96,7 @@ func TestAJoinHasItsEventsInLogOrderAndReadsNoneAgainThatAreInMemory(t *testing.
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		r := w.joining(spec.OrderNone)
-		r.push().sched.first.push(r.push().sched.first.pop())
+		r.push().schedule.firstAttempts.push(r.push().schedule.firstAttempts.pop())
 		w.source = func() error { return errRefused }
 		w.deliver = result(Result{Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}, 4: {Class: delivery.ClassTransient}}})
 		r.attemptOnce()
@@ -103,7 +104,7 @@ func TestAJoinHasItsEventsInLogOrderAndReadsNoneAgainThatAreInMemory(t *testing.
 		require.Equal(t, 16, r.push().joinLimit, "an answer for each event lets joins grow")
 		require.Equal(t, 2000, r.memory.loaded, "delivered events free their memory before the commit")
 		time.Sleep(time.Second)
-		r.push().sched.promoteDue(time.Now())
+		r.push().schedule.promoteDue(time.Now())
 		r.attemptOnce()
 		require.Equal(t, []uint64{2, 4}, w.sends[1].seqs, "the retries join too")
 	})

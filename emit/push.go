@@ -13,8 +13,8 @@ type push struct {
 	cfg *Config
 
 	// the choice of the next attempt
-	sched     schedule
-	holds     keyHolds
+	schedule  schedule
+	chooser   chooser
 	wakeAt    time.Time // when to ask the throttle again; zero if no timer is needed
 	joinLimit int       // the most batches in one attempt, if the sink joins them
 
@@ -35,14 +35,19 @@ type push struct {
 }
 
 func newPush(r *runner) *push {
-	return &push{
-		run:       r,
-		cfg:       &r.cfg,
-		sched:     schedule{slots: &r.slots},
+	p := &push{run: r, cfg: &r.cfg, joinLimit: 1, failures: failureLog{log: r.log}}
+	p.chooser = chooser{
+		schedule:  &p.schedule,
+		slots:     &r.slots,
+		throttle:  r.deps.Target,
+		payloads:  r,
+		firstKind: target.First,
 		holds:     keyHolds{},
-		joinLimit: 1,
-		failures:  failureLog{log: r.log},
 	}
+	if r.cfg.atMostOnce() {
+		p.chooser.firstKind = target.Only
+	}
+	return p
 }
 
 // No caller waits for a read.
@@ -55,19 +60,19 @@ func (*push) delayOf(*Batch) (time.Duration, bool) { return 0, false }
 func (*push) mayBeStuck(head *trackedBatch) bool { return head.attempts > 0 }
 
 func (p *push) heldUntil(key uint64) (time.Time, bool) {
-	until, listed := p.holds[key]
+	until, listed := p.chooser.holds[key]
 	return until, listed
 }
 
 // The queue of first attempts only needs to keep the slots busy, unless push is looking for newer events or joins
 // batches.
 func (p *push) wantsMore() bool {
-	return p.sched.first.len() < max(32, 2*p.run.slots.size) || p.looksAhead() || p.fillsJoin()
+	return p.schedule.firstAttempts.len() < max(32, 2*p.run.slots.size) || p.looksAhead() || p.fillsJoin()
 }
 
 // looksAhead reports whether push reads towards the end of the backlog, to find events that do not fail. With
 // large batches that would read too much of the log in every outage.
-func (p *push) looksAhead() bool { return p.sched.searching() && p.cfg.Emitter.Batch.Events <= 1 }
+func (p *push) looksAhead() bool { return p.chooser.searching() && p.cfg.Emitter.Batch.Events <= 1 }
 
 // Under at-most-once, deliveries that were already announced are lost.
 func (p *push) enter(bs *trackedBatch, prior Prior) {
@@ -85,7 +90,7 @@ func (p *push) enter(bs *trackedBatch, prior Prior) {
 		p.resume(bs, prior, now)
 	}
 	if free {
-		p.sched.add(bs, now)
+		p.schedule.add(bs, now)
 	}
 	if !free || bs.due.After(now) || p.looksAhead() {
 		p.run.memory.shed(bs)
@@ -105,28 +110,28 @@ func (p *push) resume(bs *trackedBatch, prior Prior, now time.Time) {
 
 func (p *push) unblock(bs *trackedBatch, now time.Time) {
 	if !p.takeEarly(bs, now) {
-		p.sched.add(bs, now)
+		p.schedule.add(bs, now)
 	}
 }
 
 func (p *push) start(now time.Time) {
-	p.sched.promoteDue(now)
+	p.schedule.promoteDue(now)
 	p.giveUpBacklog(now)
 	p.startAttempts(now)
-	if len(p.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
+	if len(p.chooser.holds) > 0 { // the chooser may have emptied the queue, and no result would wake the loop
 		p.run.startReads(now)
 	}
 }
 
 func (p *push) nextStart() time.Time {
-	if len(p.sched.waiting) == 0 {
+	if len(p.schedule.notDue) == 0 {
 		return p.wakeAt
 	}
-	return earliest(p.wakeAt, p.sched.waiting[0].due)
+	return earliest(p.wakeAt, p.schedule.notDue[0].due)
 }
 
 func (p *push) everySecond(now time.Time) {
-	p.holds.expire(now)
+	p.chooser.holds.expire(now)
 	p.failures.watch(now, p.run.deps.Target.Status())
 }
 
@@ -144,7 +149,7 @@ func (p *push) committed(rep report) {
 func (p *push) stop(now time.Time) {
 	for _, bs := range p.run.outbox.dropAnnouncements() {
 		bs.pushed.permit.End(now, target.Sent{})
-		p.sched.release(bs)
+		p.run.slots.release(bs)
 	}
 }
 
@@ -155,8 +160,8 @@ func (p *push) forget(bs *trackedBatch) {
 	p.setLimited(bs, false)
 }
 
-func (p *push) deferred() int { return len(p.sched.waiting) + p.sched.again.len() }
+func (p *push) deferred() int { return len(p.schedule.notDue) + p.schedule.retries.len() }
 
 func (p *push) waiting() waitCounts {
-	return waitCounts{untried: p.sched.first.len(), deferred: p.deferred(), scheduled: len(p.sched.waiting), limited: p.limited}
+	return waitCounts{untried: p.schedule.firstAttempts.len(), deferred: p.deferred(), scheduled: len(p.schedule.notDue), limited: p.limited}
 }

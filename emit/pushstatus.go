@@ -25,8 +25,8 @@ func (p *push) describe(s *Status, now time.Time) {
 
 // nextAttempt returns the local time at which a waiting batch is tried. A probe needs a batch that is due.
 func (p *push) nextAttempt(probeAt time.Time) time.Time {
-	if p.sched.again.len()+p.sched.first.len() == 0 && len(p.sched.waiting) > 0 && p.sched.waiting[0].due.After(probeAt) {
-		return p.sched.waiting[0].due
+	if !p.schedule.anyDue() && len(p.schedule.notDue) > 0 && p.schedule.notDue[0].due.After(probeAt) {
+		return p.schedule.notDue[0].due
 	}
 	if p.wakeAt.After(probeAt) { // the emitter's rate
 		return p.wakeAt

@@ -206,7 +206,7 @@ func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAHeldKey(t *testing.T) {
 		go r.scan(t.Context(), 0)
 		question := <-w.control.calls // the scan has its turn
 		time.AfterFunc(time.Second, func() {
-			question(&runner{cfg: r.cfg.Config, mode: &push{holds: keyHolds{1: time.Now().Add(time.Hour)}}})
+			question(&runner{cfg: r.cfg.Config, mode: &push{chooser: chooser{holds: keyHolds{1: time.Now().Add(time.Hour)}}}})
 		})
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
 		require.NoError(t, err)

@@ -23,8 +23,8 @@ func TestARunGoesBeyondItsLimitOnlyIfHalfOfItsBatchesFailAndNoneIsReady(t *testi
 		"one is ready":    {12, 1, 2, 3, 1, false},
 	} {
 		r := newHarness(t).idleRunner(config())
-		r.push().sched = *scheduleOf(c.ready, c.due)
-		r.cfg.MaxWaiting, r.waiting, r.behindStuck, r.push().sched.waiting = 12, c.waiting, c.behind, make(retryHeap, c.later)
+		r.push().schedule = *chooserOf(c.ready, c.due).schedule
+		r.cfg.MaxWaiting, r.waiting, r.behindStuck, r.push().schedule.notDue = 12, c.waiting, c.behind, make(retryHeap, c.later)
 		require.Equal(t, c.want, r.hasRoom(), name)
 	}
 }

@@ -8,3 +8,23 @@ type slots struct {
 }
 
 func (s *slots) anyFree() bool { return s.used < s.size }
+
+// take gives bs a slot, for the purpose that the phase names.
+func (s *slots) take(bs *trackedBatch, phase batchPhase) {
+	s.used++
+	if phase == phaseRetrying {
+		s.retries++
+	}
+	bs.phase = phase
+}
+
+// release frees the slot of bs.
+func (s *slots) release(bs *trackedBatch) {
+	s.used--
+	if bs.phase == phaseRetrying {
+		s.retries--
+	}
+	if bs.phase != phaseGivingUp {
+		bs.phase = phaseWaiting
+	}
+}

@@ -6,16 +6,17 @@ import (
 	"penstock/emit/target"
 )
 
-func (p *push) withdraw(match func(*trackedBatch) bool) []*trackedBatch { return p.sched.remove(match) }
+func (p *push) withdraw(match func(*trackedBatch) bool) []*trackedBatch {
+	return p.schedule.remove(match)
+}
 
 func (p *push) retryNow(bs *trackedBatch) { p.requested.push(bs) }
 
 // startRequested gives free slots to the attempts that operators have asked for.
 func (p *push) startRequested(now time.Time) {
 	for p.requested.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.requested.front()) {
-		p.run.slots.used++
 		bs := p.requested.pop()
-		bs.phase = phaseSending
+		p.run.slots.take(bs, phaseSending)
 		bs.pushed.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
 		p.launch(bs, "")
 	}
@@ -31,7 +32,7 @@ func (p *push) onRequested(d *attemptDone) {
 	case d.sent.Fate != target.Answered:
 		d.bs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
 	case d.sent.OK:
-		delete(p.holds, d.bs.key)
+		delete(p.chooser.holds, d.bs.key)
 	default:
 		d.bs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
 	}
@@ -64,8 +65,8 @@ func (p *push) hurryRest(now time.Time) {
 
 // hurry makes the chosen retries due.
 func (p *push) hurry(now time.Time, chosen func(*trackedBatch) bool) {
-	for _, bs := range p.sched.remove(func(bs *trackedBatch) bool { return bs.attempts > 0 && !bs.pushed.limited && chosen(bs) }) {
+	for _, bs := range p.schedule.remove(func(bs *trackedBatch) bool { return bs.attempts > 0 && !bs.pushed.limited && chosen(bs) }) {
 		bs.due = time.Time{}
-		p.sched.add(bs, now)
+		p.schedule.add(bs, now)
 	}
 }

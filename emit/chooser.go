@@ -1,0 +1,222 @@
+package emit
+
+import (
+	"time"
+
+	"penstock/emit/target"
+)
+
+// chooser decides which batch of push gets the next attempt. next is its entry point, and learn tells it the results.
+// It starts nothing and reads no clock. The loop goroutine owns it.
+//
+// next applies these rules, in this order:
+//
+//  1. A batch must be due, and a slot must be free.
+//  2. A batch whose key the destination has rate-limited waits until the hold ends (hold.go).
+//  3. First attempts and retries take turns. After a retry has failed, retries skip yieldTurns turns while first attempts
+//     wait. If the queue whose turn it is has nothing that may start, the other one goes.
+//  4. Retries use at most half of the slots.
+//  5. Each queue offers its head. But after every other failed retry, the newest retry moves to the head. And while the
+//     oldest first attempts keep failing, the search offers others (search.go).
+//  6. A payload that was dropped must fit into memory again.
+//  7. The throttle must grant a permit. It has the breakers, the slow start, the rate and the pacer (package target).
+//
+// An operator's retry passes the chooser by (urgent.go), and so do the batches that a join takes along (join.go).
+type chooser struct {
+	schedule  *schedule
+	slots     *slots
+	throttle  throttle
+	payloads  payloadMemory
+	firstKind target.Kind // of a first attempt
+
+	holds keyHolds // rule 2
+
+	// rule 3
+	lastWasRetry bool
+	turnsToSkip  int // first attempts that go before the next retry
+
+	// rule 5
+	failedRetries  int
+	headFailures   int // failed first attempts from the head of their queue, in a row
+	turnsSinceHead int // first attempts from elsewhere, in a row
+	search         search
+}
+
+// throttle is the part of a target.Target that the chooser needs.
+type throttle interface {
+	Admit(now time.Time, q target.Request) (p target.Permit, again time.Time)
+}
+
+// payloadMemory is what the chooser needs to know about the memory of its Run.
+type payloadMemory interface {
+	// exceedsMemory reports whether bs needs a reload that does not fit now.
+	exceedsMemory(bs *trackedBatch) bool
+	// shed may drop the payload of a batch that has to wait.
+	shed(bs *trackedBatch)
+}
+
+const (
+	// yieldTurns limits attempts that will probably fail to one in 16, while others wait.
+	yieldTurns = 15
+	// burstFailures failures in a row suggest that the queue of first attempts begins with a burst of failing events.
+	burstFailures = 8
+	// latestRetries bounds the work of preferNewestRetry.
+	latestRetries = 1024
+	// throttlePoll is the wait if the throttle cannot say when it will grant a permit.
+	throttlePoll = 50 * time.Millisecond
+)
+
+// next removes the chosen batch from the schedule, and returns it with a slot and a permit. It returns nil if none may start.
+//
+// askAgain is zero unless the throttle has denied a permit. It can be set together with a batch, because the throttle may
+// stop only one of the queues.
+func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time) {
+	if !c.slots.anyFree() {
+		return nil, time.Time{}
+	}
+	c.deferHeld(now)
+	for _, kind := range c.turnOrder() {
+		if !c.offers(kind) {
+			continue
+		}
+		bs := c.candidate(kind)
+		if c.payloads.exceedsMemory(bs) {
+			continue
+		}
+		permit, again := c.throttle.Admit(now, c.request(bs, kind))
+		if permit.Granted() {
+			bs.pushed.permit = permit
+			c.grant(kind)
+			return bs, askAgain
+		}
+		if again.IsZero() {
+			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
+		}
+		askAgain = earliest(askAgain, again)
+	}
+	return nil, askAgain
+}
+
+// deferHeld makes the candidates of both queues wait while their keys are held.
+func (c *chooser) deferHeld(now time.Time) {
+	if len(c.holds) == 0 {
+		return
+	}
+	for _, kind := range [...]queueKind{firstQueue, retryQueue} {
+		for c.offers(kind) && c.holds[c.candidate(kind).key].After(now) {
+			bs := c.takeCandidate(kind)
+			bs.due = c.holds[bs.key]
+			c.schedule.add(bs, now)
+			c.payloads.shed(bs)
+		}
+	}
+}
+
+// turnOrder returns both queues, first the one whose turn it is.
+func (c *chooser) turnOrder() [2]queueKind {
+	if !c.lastWasRetry && c.turnsToSkip == 0 {
+		return [2]queueKind{retryQueue, firstQueue}
+	}
+	return [2]queueKind{firstQueue, retryQueue}
+}
+
+// offers reports whether the queue has a candidate. Retries use at most half of the slots, also while the others are idle,
+// because an attempt that hangs cannot give its slot back.
+func (c *chooser) offers(kind queueKind) bool {
+	if kind == retryQueue && c.slots.retries >= max(1, c.slots.size/2) {
+		return false
+	}
+	return c.schedule.queue(kind).len() > 0
+}
+
+// searching reports whether first attempts start from other places than the head of their queue, to get past a burst
+// of failing events. One in 16 still starts from the head, and the first success there ends this.
+func (c *chooser) searching() bool { return c.headFailures >= burstFailures }
+
+// locate returns the index of the candidate in its queue, which must offer one.
+func (c *chooser) locate(kind queueKind) (index int, from origin) {
+	queue := c.schedule.queue(kind)
+	if kind == firstQueue && c.searching() && c.turnsSinceHead < yieldTurns && queue.len() > 1 {
+		return c.search.next(queue.all())
+	}
+	return 0, oldest
+}
+
+// candidate returns the batch that the queue offers, and changes nothing.
+func (c *chooser) candidate(kind queueKind) *trackedBatch {
+	index, _ := c.locate(kind)
+	return c.schedule.queue(kind).all()[index]
+}
+
+// takeCandidate removes and returns the result of candidate.
+func (c *chooser) takeCandidate(kind queueKind) *trackedBatch {
+	index, from := c.locate(kind)
+	bs := c.schedule.queue(kind).take(index)
+	bs.pushed.origin = from
+	if from == sample {
+		c.search.samples++
+	}
+	return bs
+}
+
+func (c *chooser) request(bs *trackedBatch, kind queueKind) target.Request {
+	q := target.Request{Kind: c.firstKind, Key: bs.key, Limited: bs.pushed.limited}
+	if kind == retryQueue {
+		q.Kind = target.Retry
+	}
+	return q
+}
+
+// grant gives the candidate of the queue a slot, and counts the turn.
+func (c *chooser) grant(kind queueKind) {
+	bs := c.takeCandidate(kind)
+	c.lastWasRetry = kind == retryQueue
+	if kind == retryQueue {
+		c.slots.take(bs, phaseRetrying)
+		return
+	}
+	c.slots.take(bs, phaseSending)
+	c.turnsToSkip = max(0, c.turnsToSkip-1)
+	if bs.pushed.origin == oldest {
+		c.turnsSinceHead = 0
+	} else {
+		c.turnsSinceHead++
+	}
+}
+
+// learn notes whether the attempt at bs has failed. Call it before the attempt is counted.
+func (c *chooser) learn(bs *trackedBatch, failed bool) {
+	switch {
+	case bs.attempts > 0 && failed:
+		c.turnsToSkip = min(c.turnsToSkip+yieldTurns, yieldTurns*c.slots.size)
+		c.failedRetries++
+		if c.failedRetries%2 == 1 {
+			c.preferNewestRetry()
+		}
+	case bs.attempts > 0:
+	case bs.pushed.origin != oldest:
+		c.search.learn(bs, failed)
+	case failed:
+		c.headFailures++
+	default:
+		c.headFailures = 0
+		c.search = search{}
+	}
+}
+
+// preferNewestRetry lets the newest event among the latest due retries go next. It has probably met a passing fault,
+// and must not wait behind thousands of events that always fail.
+func (c *chooser) preferNewestRetry() {
+	retries := &c.schedule.retries
+	all := retries.all()
+	if len(all) < 2 {
+		return
+	}
+	newest := len(all) - 1
+	for i := max(0, len(all)-latestRetries); i < len(all); i++ {
+		if all[i].first > all[newest].first {
+			newest = i
+		}
+	}
+	retries.pushFront(retries.take(newest))
+}

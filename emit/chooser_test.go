@@ -1,0 +1,238 @@
+package emit
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/target"
+)
+
+// testChooser is a chooser without a Run. It stands in for the throttle and the memory, and allows everything at first.
+type testChooser struct {
+	chooser
+	now      time.Time
+	denied   map[target.Kind]time.Time // with the time to ask again
+	requests []target.Request
+	tooLarge map[uint64]bool // the batches that do not fit into memory
+	dropped  []uint64
+}
+
+// chooserOf returns a chooser with two slots. Its batches are numbered from 1, and the retries come first.
+func chooserOf(firsts, retries int) *testChooser {
+	c := &testChooser{now: time.Unix(100, 0), denied: map[target.Kind]time.Time{}}
+	c.chooser = chooser{schedule: new(schedule), slots: &slots{size: 2}, throttle: c, payloads: c, firstKind: target.First, holds: keyHolds{}}
+	for i := range retries + firsts {
+		bs := &trackedBatch{first: uint64(i + 1), key: uint64(i + 1)}
+		if i < retries {
+			bs.attempts = 1
+		}
+		c.schedule.add(bs, c.now)
+	}
+	return c
+}
+
+func (c *testChooser) Admit(now time.Time, q target.Request) (target.Permit, time.Time) {
+	c.requests = append(c.requests, q)
+	if again, denied := c.denied[q.Kind]; denied {
+		return target.Permit{}, again
+	}
+	return target.New(nil, nil, target.Config{}).Admit(now, q)
+}
+
+func (c *testChooser) exceedsMemory(bs *trackedBatch) bool { return c.tooLarge[bs.first] }
+
+func (c *testChooser) shed(bs *trackedBatch) { c.dropped = append(c.dropped, bs.first) }
+
+// attempts makes n attempts, one at a time, and returns their batches.
+func (c *testChooser) attempts(n int, fails func(first uint64) bool) (firsts []uint64) {
+	for range n {
+		bs, _ := c.next(c.now)
+		c.learn(bs, fails(bs.first))
+		c.slots.release(bs)
+		firsts = append(firsts, bs.first)
+	}
+	return firsts
+}
+
+// fill starts attempts until the chooser allows no more, and ends none.
+func (c *testChooser) fill() (started []*trackedBatch) {
+	for {
+		bs, _ := c.next(c.now)
+		if bs == nil {
+			return started
+		}
+		started = append(started, bs)
+	}
+}
+
+func numbersOf(batches []*trackedBatch) (firsts []uint64) {
+	for _, bs := range batches {
+		firsts = append(firsts, bs.first)
+	}
+	return firsts
+}
+
+func TestTheChooserGivesEachBatchAFreeSlotAndAPermit(t *testing.T) {
+	c := chooserOf(3, 1)
+	started := c.fill()
+	require.Equal(t, []uint64{1, 2}, numbersOf(started))
+	require.Equal(t, slots{size: 2, used: 2, retries: 1}, *c.slots)
+	require.Len(t, c.requests, 2, "the throttle is not asked without a free slot")
+	for i, phase := range []batchPhase{phaseRetrying, phaseSending} {
+		require.Equal(t, phase, started[i].phase)
+		require.True(t, started[i].pushed.permit.Granted())
+		c.slots.release(started[i])
+		require.Equal(t, phaseWaiting, started[i].phase)
+	}
+	require.Equal(t, slots{size: 2}, *c.slots)
+}
+
+func TestTheChooserLeavesABatchThatIsNotDue(t *testing.T) {
+	c := chooserOf(0, 0)
+	due := c.now.Add(time.Second)
+	c.schedule.add(&trackedBatch{first: 1, attempts: 1, due: due}, c.now)
+	c.schedule.promoteDue(due.Add(-1))
+	require.Empty(t, c.fill())
+	c.schedule.promoteDue(due)
+	require.Len(t, c.fill(), 1)
+}
+
+func TestAHeldKeyWaitsForTheEndOfItsHoldWhileOthersPass(t *testing.T) {
+	c := chooserOf(2, 2)
+	c.slots.size = 8
+	until := c.now.Add(time.Minute)
+	c.holds[1] = until
+	c.holds[3] = until
+	require.Equal(t, []uint64{2, 4}, numbersOf(c.fill()))
+	require.ElementsMatch(t, []uint64{1, 3}, c.dropped, "their payloads may be dropped meanwhile")
+	c.schedule.promoteDue(until.Add(-1))
+	require.False(t, c.schedule.anyDue())
+	c.now = until
+	c.schedule.promoteDue(until)
+	require.Equal(t, []uint64{1, 3}, numbersOf(c.fill()))
+}
+
+func TestRetriesSkipAtMostFifteenTurnsForEachSlot(t *testing.T) {
+	c := chooserOf(50, 1)
+	for range 10 {
+		c.learn(&trackedBatch{attempts: 1}, true)
+	}
+	tried := c.attempts(40, func(uint64) bool { return false })
+	require.Equal(t, 2*yieldTurns, slices.Index(tried, 1))
+}
+
+func TestRetriesSkipNoTurnWhileNoFirstAttemptWaits(t *testing.T) {
+	require.Len(t, chooserOf(0, 5).attempts(5, func(uint64) bool { return true }), 5)
+}
+
+func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
+	c := chooserOf(20, 20)
+	c.slots.size = 8
+	started := c.fill()
+	require.Len(t, started, 8)
+	require.Equal(t, 4, c.slots.retries)
+	for _, bs := range started {
+		if bs.phase == phaseSending { // first attempts end, retries hang
+			c.slots.release(bs)
+			next, _ := c.next(c.now)
+			require.Equal(t, phaseSending, next.phase)
+		}
+	}
+
+	idle := chooserOf(0, 20)
+	idle.slots.size = 8
+	require.Len(t, idle.fill(), 4, "also while no first attempt waits")
+
+	one := chooserOf(4, 4)
+	one.slots.size = 1
+	require.Equal(t, []uint64{1, 5, 2, 6, 3, 7}, one.attempts(6, func(uint64) bool { return false }), "a single slot alternates")
+}
+
+func TestABatchThatDoesNotFitIntoMemoryStopsOnlyItsOwnQueue(t *testing.T) {
+	c := chooserOf(2, 2)
+	c.slots.size = 8
+	c.tooLarge = map[uint64]bool{1: true}
+	require.Equal(t, []uint64{3, 4}, numbersOf(c.fill()))
+	require.Len(t, c.requests, 2, "it uses up no permit")
+	c.tooLarge = nil
+	require.Equal(t, []uint64{1, 2}, numbersOf(c.fill()))
+}
+
+func TestAQueueThatTheThrottleStopsLeavesItsTurnToTheOther(t *testing.T) {
+	for kind, want := range map[target.Kind]uint64{target.Retry: 2, target.First: 1} {
+		c := chooserOf(1, 1)
+		c.lastWasRetry = kind == target.First
+		probeAt := c.now.Add(time.Second)
+		c.denied[kind] = probeAt
+		bs, askAgain := c.next(c.now)
+		require.Equal(t, want, bs.first)
+		require.Equal(t, probeAt, askAgain)
+		require.True(t, c.schedule.anyDue(), "the other batch keeps its place")
+	}
+}
+
+func TestTheChooserAsksTheThrottleAgainAtTheEarliestTimeOrPolls(t *testing.T) {
+	c := chooserOf(1, 1)
+	c.denied[target.Retry] = c.now.Add(time.Minute)
+	for again, want := range map[time.Time]time.Duration{c.now.Add(time.Second): time.Second, c.now.Add(time.Hour): time.Minute, {}: throttlePoll} {
+		c.denied[target.First] = again
+		bs, askAgain := c.next(c.now)
+		require.Nil(t, bs)
+		require.Equal(t, want, askAgain.Sub(c.now))
+	}
+	require.Zero(t, c.slots.used)
+}
+
+func TestTheThrottleLearnsTheKindTheKeyAndAnEarlierRateLimit(t *testing.T) {
+	c := chooserOf(1, 1)
+	c.firstKind = target.Only
+	c.schedule.retries.front().pushed.limited = true
+	c.fill()
+	require.Equal(t, []target.Request{{Kind: target.Retry, Key: 1, Limited: true}, {Kind: target.Only, Key: 2}}, c.requests)
+}
+
+func TestRetriesTakeTurnsWithNewEventsUntilOneFails(t *testing.T) {
+	require.Equal(t, []uint64{1, 5, 2, 6, 3, 7}, chooserOf(50, 4).attempts(6, func(uint64) bool { return false }))
+
+	var retries [][2]int // the number of the attempt, and its batch
+	for i, first := range chooserOf(70, 5).attempts(65, func(first uint64) bool { return first <= 5 }) {
+		if first <= 5 {
+			retries = append(retries, [2]int{i, int(first)})
+		}
+	}
+	require.Equal(t, [][2]int{{0, 1}, {16, 5}, {32, 2}, {48, 4}, {64, 3}}, retries, "one attempt in 16, and the newest retry every other time")
+}
+
+func TestAfterAFailedRetryTheNewestEventGoesNextWhereverItWaits(t *testing.T) {
+	c := chooserOf(0, 0)
+	for _, first := range []uint64{1, 2, 9, 3} {
+		c.schedule.add(&trackedBatch{first: first, attempts: 1}, time.Time{})
+	}
+	require.Equal(t, []uint64{1, 9, 2, 3}, c.attempts(4, func(first uint64) bool { return first == 1 }))
+}
+
+func TestASearchFindsAllGoodEventsBetweenTwoBurstsOfFailingOnes(t *testing.T) {
+	fails := func(first uint64) bool { return first <= 400 || first > 700 }
+	c := chooserOf(1000, 0)
+	tried := c.attempts(345, fails)
+	require.Equal(t, []uint64{1, 2, 3, 4, 5, 6, 7, 8, 1000}, tried[:burstFailures+1])
+	require.Len(t, slices.DeleteFunc(slices.Clone(tried), fails), 300)
+	require.Equal(t, uint64(burstFailures+(345-burstFailures)/16+1), c.schedule.firstAttempts.front().first, "one attempt in 16 starts from the head")
+
+	c.attempts(16, func(uint64) bool { return false })
+	head := c.schedule.firstAttempts.front().first
+	require.Equal(t, []uint64{head, head + 1, head + 2}, c.attempts(3, fails), "a success at the head ends the search")
+}
+
+func TestASearchFindsSeveralRunsOfGoodEventsAndLeavesRetriesTheirTurns(t *testing.T) {
+	fails := func(first uint64) bool { return (first <= 200 || first > 300) && first <= 900 }
+	c := chooserOf(950, 50)
+	require.Len(t, slices.DeleteFunc(c.attempts(320, fails), fails), 200)
+	require.Equal(t, 50-320/16, c.schedule.retries.len())
+
+	_, from := (&search{found: 1, down: true}).next(c.schedule.firstAttempts.all())
+	require.Equal(t, sample, from, "nothing is left below the last find")
+}
