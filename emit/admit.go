@@ -124,7 +124,11 @@ func (r *runner) nextDelay() (wait time.Duration, ok bool) {
 
 // admitDelayed admits the events whose delay has ended, without their payload.
 func (r *runner) admitDelayed() {
-	for wait, ok := r.nextDelay(); ok && wait <= 0; wait, ok = r.nextDelay() {
+	for {
+		wait, ok := r.nextDelay()
+		if !ok || wait > 0 {
+			return
+		}
 		d := r.delays.pop()
 		b := Batch{First: d.seq, Last: d.seq, Deliveries: []Delivery{{Seq: d.seq, Position: d.position, Accepted: d.accepted, OrderKey: d.key}}}
 		if r.trySpill(&b) {
@@ -142,7 +146,8 @@ func (r *runner) admitDelayed() {
 func (r *runner) admit(b Batch) {
 	good, unsendable := split(b.Deliveries)
 	for _, alike := range byReason(unsendable) {
-		bs, reason := r.track(&b, alike), cmp.Or(oneLine(alike[0].Reason), delivery.ReasonNeverSent)
+		bs := r.track(&b, alike)
+		reason := cmp.Or(oneLine(alike[0].Reason), delivery.ReasonNeverSent)
 		if alike[0].Foreign {
 			r.resolve(bs, delivery.Filtered, Outcome{At: r.cfg.Now(), Reason: reason})
 			continue
@@ -202,7 +207,8 @@ func (r *runner) leaveLanes(bs *trackedBatch) {
 // exceedsMemory reports whether bs needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume. Retries leave a quarter of the memory to new events.
 func (r *runner) exceedsMemory(bs *trackedBatch) bool {
-	need, others := bs.bytes, r.slots.used+r.letters.unwritten()
+	need := bs.bytes
+	others := r.slots.used + r.letters.unwritten()
 	if bs.attempts > 0 && r.slots.retries > 0 {
 		need += r.memory.limit / 4
 	}

@@ -76,7 +76,8 @@ func TestAPluginGetsABatchOnlyIfEachOfItsEventsIsInTheWindow(t *testing.T) {
 	for plugin, want := range map[bool]int{false: 2, true: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			w, cfg := newHarness(t), config()
-			if cfg.Window = func() uint64 { return 5 }; plugin {
+			cfg.Window = func() uint64 { return 5 }
+			if plugin {
 				cfg.Emitter.Kind = spec.KindPlugin
 			}
 			w.add(3)

@@ -46,7 +46,8 @@ func (p *push) startAttempts(now time.Time) {
 // launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
 // a slot, and a permit to be sent. The goroutine reads only the fields of bs that cannot change until it reports.
 func (p *push) launch(bs *trackedBatch, cause string) {
-	deliveries, prior := bs.deliveries, Prior{Attempts: bs.attempts}
+	deliveries := bs.deliveries
+	prior := Prior{Attempts: bs.attempts}
 	p.run.memory.reserve(bs)
 	p.run.background(func() func() {
 		d := attemptDone{bs: bs, deliveries: deliveries, cause: cause}
@@ -63,10 +64,12 @@ func (p *push) launch(bs *trackedBatch, cause string) {
 // onAttempt frees the slot and acts on the result. The permit ends here and not in the goroutine, so that no
 // attempt can take the slot before a rate-limited key is held.
 func (p *push) onAttempt(d attemptDone) {
-	bs, now := d.bs, time.Now()
+	bs := d.bs
+	now := time.Now()
 	p.run.memory.unreserve(bs)
 	if d.cause == "" {
-		if bs.pushed.permit.End(now, d.sent); bs.operator != nil {
+		bs.pushed.permit.End(now, d.sent)
+		if bs.operator != nil {
 			p.onRequested(&d)
 		}
 	}
@@ -145,9 +148,12 @@ func (p *push) onFailed(bs *trackedBatch, res Result) {
 
 	bs.attempts++
 	bs.unreported++
-	bs.pushed.failedHere, p.anyFailed = true, true
+	bs.pushed.failedHere = true
+	p.anyFailed = true
 	out := bs.newOutcome(p.cfg.Now())
-	out.Class, out.Status, out.Reason = res.Class, res.Status, res.Reason
+	out.Class = res.Class
+	out.Status = res.Status
+	out.Reason = res.Reason
 	bs.lastFailed = out.At
 	if bs.firstFailed.IsZero() {
 		bs.firstFailed = out.At
@@ -190,7 +196,8 @@ func (p *push) spent(bs *trackedBatch, class delivery.Class) string {
 func (p *push) retryLater(bs *trackedBatch, out Outcome) {
 	next := p.plan(bs, out.Class, out.RetryAfter)
 	if p.run.stuck[bs] != notStuck {
-		out.Head, out.Parked = bs.deliveries[0].Position, next.Parked
+		out.Head = bs.deliveries[0].Position
+		out.Parked = next.Parked
 	}
 	p.run.outbox.note(bs, delivery.Failed, out)
 	now := time.Now()

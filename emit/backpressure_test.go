@@ -99,7 +99,8 @@ func TestOneLimitedTenantDoesNotSlowTheOthers(t *testing.T) {
 			took := func(limited uint64) time.Duration {
 				w, others := newHarness(t), 0
 				for seq := uint64(1); seq <= events; seq++ {
-					if w.add(1, c.key(seq, tenant(seq))); tenant(seq) != limited {
+					w.add(1, c.key(seq, tenant(seq)))
+					if tenant(seq) != limited {
 						others++
 					}
 				}
@@ -227,7 +228,8 @@ func TestPacingEndsEvenIfOneTenantStaysLimited(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w, limiter, others := newHarness(t), rate.NewLimiter(50, 50), 0
 			for seq := uint64(1); seq <= 15_000; seq++ { // five minutes at the limit
-				if w.add(1); fraction(seq, 1) >= share {
+				w.add(1)
+				if fraction(seq, 1) >= share {
 					others++
 				}
 			}

@@ -151,7 +151,8 @@ func byReason(poison []Delivery) (groups [][]Delivery) {
 	for _, d := range poison {
 		i := slices.IndexFunc(groups, func(g []Delivery) bool { return g[0].Reason == d.Reason })
 		if i < 0 {
-			i, groups = len(groups), append(groups, nil)
+			i = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[i] = append(groups[i], d)
 	}

@@ -167,7 +167,8 @@ func TestAStopTakesNoLongerThanItsLimits(t *testing.T) {
 			time.AfterFunc(at, func() { cancel(c.cause) })
 			err := Run(ctx, config(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(config())})
 			require.Equal(t, at+c.took, time.Since(w.began), name)
-			if require.Equal(t, c.propose != nil, err != nil, name); err != nil {
+			require.Equal(t, c.propose != nil, err != nil, name)
+			if err != nil {
 				require.ErrorContains(t, err, "2 left")
 			}
 			time.Sleep(time.Hour)

@@ -73,7 +73,8 @@ func (h delayHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *delayHeap) Push(x any)   { *h = append(*h, x.(delayed)) }
 func (h *delayHeap) Pop() any {
 	last := (*h)[len(*h)-1]
-	if *h = (*h)[:len(*h)-1]; cap(*h) > 1024 && len(*h) < cap(*h)/4 {
+	*h = (*h)[:len(*h)-1]
+	if cap(*h) > 1024 && len(*h) < cap(*h)/4 {
 		*h = append(delayHeap(nil), *h...)
 	}
 	return last

@@ -25,7 +25,8 @@ const downAfter = 10 * time.Second
 
 // failed logs at most once a minute, because a destination may fail only some events.
 func (l *failureLog) failed(res *Result) {
-	l.reason, l.refusal = res.Reason, foreign.Text{}
+	l.reason = res.Reason
+	l.refusal = foreign.Text{}
 	if res.Class == delivery.ClassAuth && res.Status == 0 {
 		l.refusal = res.Body
 	}
@@ -35,7 +36,8 @@ func (l *failureLog) failed(res *Result) {
 }
 
 func (l *failureLog) warn(attrs ...any) {
-	l.failing, l.loggedAt = true, time.Now()
+	l.failing = true
+	l.loggedAt = time.Now()
 	if l.refusal.Len() > 0 {
 		attrs = append(attrs, "refusal", l.refusal.For(true))
 	}
@@ -44,7 +46,9 @@ func (l *failureLog) warn(attrs ...any) {
 
 func (l *failureLog) succeeded() {
 	if l.failing {
-		l.failing, l.down, l.loggedAt = false, false, time.Now()
+		l.failing = false
+		l.down = false
+		l.loggedAt = time.Now()
 		l.log.Info("destination recovered")
 	}
 }

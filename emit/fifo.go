@@ -26,7 +26,8 @@ func (q *fifo[T]) pushFront(x T) {
 
 // moveToFront moves the matching items before the others, whose order may change.
 func (q *fifo[T]) moveToFront(match func(T) bool) {
-	all, n := q.all(), 0
+	all := q.all()
+	n := 0
 	for i := range all {
 		if match(all[i]) {
 			all[n], all[i] = all[i], all[n]
@@ -56,9 +57,11 @@ func (q *fifo[T]) pop() T {
 	q.head++
 	switch {
 	case q.head == len(q.items):
-		q.items, q.head = nil, 0
+		q.items = nil
+		q.head = 0
 	case q.head >= 1024 && q.head*2 >= len(q.items):
-		q.items, q.head = append([]T(nil), q.items[q.head:]...), 0
+		q.items = append([]T(nil), q.items[q.head:]...)
+		q.head = 0
 	}
 	return x
 }

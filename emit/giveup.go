@@ -74,7 +74,8 @@ func (p *push) startGivingUp(bs *trackedBatch, cause string) {
 func (p *push) onBacklog(bs *trackedBatch, cause string) {
 	out := bs.newOutcome(p.cfg.Now())
 	if n := len(bs.history); n > 0 {
-		out.Status, out.Reason = bs.history[n-1].Status, bs.history[n-1].Reason
+		out.Status = bs.history[n-1].Status
+		out.Reason = bs.history[n-1].Reason
 	}
 	p.run.letters.add(bs, delivery.Dead, delivery.ClassTransient, cause, out)
 }

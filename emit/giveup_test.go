@@ -95,7 +95,8 @@ func TestABacklogThatTheVolumeRefusesIsOfferedAgainAfterAPauseWithItsLastAnswer(
 			time.Sleep(after)
 			r.push().giveUpBacklog(time.Now())
 			n := len(r.givenUp())
-			if r.letters.flush(t.Context(), time.Now()); n > 0 {
+			r.letters.flush(t.Context(), time.Now())
+			if n > 0 {
 				r.onWritten(<-r.letters.done)
 			}
 			return n

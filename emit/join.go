@@ -48,16 +48,21 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 	if leader.phase == phaseRetrying {
 		queue = p.schedule.queue(retryQueue)
 	}
-	j, behind := &join{leader: leader}, p.run.lanes.walk()
-	events, bytes := p.cfg.Emitter.Batch.Events, cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
+	j := &join{leader: leader}
+	behind := p.run.lanes.walk()
+	events := p.cfg.Emitter.Batch.Events
+	bytes := cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
 	fits := func(bs *trackedBatch) bool {
 		return len(j.members) < p.joinLimit && bs.events() <= events && bs.bytes <= bytes && !p.run.exceedsMemory(bs) &&
 			!bs.pushed.alone && bs.pushed.early == nil && (bs.keys == nil || bs.attempts == 0)
 	}
 	for next := leader; next != nil; {
-		j.members, events, bytes = append(j.members, next), events-next.events(), bytes-next.bytes
+		j.members = append(j.members, next)
+		events -= next.events()
+		bytes -= next.bytes
 		p.run.memory.reserve(next)
-		if next = behind.after(next, fits); next == nil && queue.len() > 0 && fits(queue.front()) {
+		next = behind.after(next, fits)
+		if next == nil && queue.len() > 0 && fits(queue.front()) {
 			next = queue.pop()
 		}
 	}
@@ -110,11 +115,13 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 	if d.answersMembers() {
 		p.shareAnswer(j, d)
 	} else {
-		if res := d.sent.Result; d.sent.Fate == target.Answered {
+		if d.sent.Fate == target.Answered {
+			res := d.sent.Result
 			res.Reason = oneLine(res.Reason)
 			p.failures.failed(&res)
 		}
-		j.leader.pushed.alone, p.joinLimit = true, 1
+		j.leader.pushed.alone = true
+		p.joinLimit = 1
 	}
 	var again []*trackedBatch
 	for _, bs := range free {
@@ -146,15 +153,21 @@ func (d *attemptDone) answersMembers() bool {
 // one that must be tried again. Their batches get no answer, and so spend no attempt.
 func (p *push) shareAnswer(j *join, d *attemptDone) {
 	for i, bs := range j.members {
-		own, delivered, retried := d.sent, true, false
+		own := d.sent
+		delivered := true
+		retried := false
 		for _, res := range d.sent.Runs(d.payloads[i]) {
-			delivered, retried = delivered && res.OK, retried || !res.OK && !p.isFinal(bs, res.Class)
+			if !res.OK {
+				delivered = false
+				retried = retried || !p.isFinal(bs, res.Class)
+			}
 		}
 		if delivered {
 			own.Result = Result{OK: true}
 		}
 		p.run.memory.load(bs, d.payloads[i])
-		if bs.pushed.early = &own; retried && p.cfg.Order != spec.OrderNone {
+		bs.pushed.early = &own
+		if retried && p.cfg.Order != spec.OrderNone {
 			return
 		}
 	}

@@ -50,7 +50,8 @@ func (l *lanes) leave(bs *trackedBatch) (free []*trackedBatch) {
 			continue
 		}
 		l.byKey[k] = rest
-		if rest[0].blocked--; rest[0].blocked == 0 {
+		rest[0].blocked--
+		if rest[0].blocked == 0 {
 			free = append(free, rest[0])
 		}
 	}
@@ -63,7 +64,8 @@ func (l *lanes) before(bs *trackedBatch) (oldest *trackedBatch) {
 	first := bs.first
 	for _, k := range bs.keys {
 		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {
-			oldest, first = lane[0], lane[0].first
+			oldest = lane[0]
+			first = lane[0].first
 		}
 	}
 	return oldest
@@ -86,14 +88,16 @@ func (w *walk) after(bs *trackedBatch, take func(*trackedBatch) bool) *trackedBa
 	for _, k := range bs.keys {
 		w.passed[k]++
 		if rest := w.lanes.byKey[k][w.passed[k]:]; len(rest) > 0 {
-			if w.cleared[rest[0]]++; w.cleared[rest[0]] == rest[0].blocked {
+			w.cleared[rest[0]]++
+			if w.cleared[rest[0]] == rest[0].blocked {
 				w.free = append(w.free, rest[0])
 			}
 		}
 	}
 	for len(w.free) > 0 {
 		next := w.free[0]
-		if w.free = w.free[1:]; take(next) {
+		w.free = w.free[1:]
+		if take(next) {
 			return next
 		}
 	}

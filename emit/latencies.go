@@ -20,7 +20,8 @@ func (l Latencies) Since(before Latencies) Latencies {
 	if l.Count < before.Count {
 		return l
 	}
-	l.Count, l.Seconds = l.Count-before.Count, l.Seconds-before.Seconds
+	l.Count -= before.Count
+	l.Seconds -= before.Seconds
 	for i := range l.within {
 		l.within[i] -= before.within[i]
 	}
@@ -44,7 +45,8 @@ func (m *meter) latencies() (l Latencies) {
 	if metric, ok := m.latency.(prometheus.Metric); !ok || metric.Write(&out) != nil {
 		return l
 	}
-	l.Count, l.Seconds = out.Histogram.GetSampleCount(), out.Histogram.GetSampleSum()
+	l.Count = out.Histogram.GetSampleCount()
+	l.Seconds = out.Histogram.GetSampleSum()
 	for i := range l.within {
 		l.within[i] = out.Histogram.Bucket[i].GetCumulativeCount()
 	}

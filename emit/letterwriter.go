@@ -70,9 +70,11 @@ func (w *letterWriter) flush(ctx context.Context, now time.Time) {
 	if at, ok := w.due(); !ok || now.Before(at) {
 		return
 	}
-	w.writing, w.queued = w.queued, nil
+	w.writing = w.queued
+	w.queued = nil
 	if n := w.limit; n > 0 && n < len(w.writing) {
-		w.writing, w.queued = w.writing[:n:n], w.writing[n:]
+		w.queued = w.writing[n:]
+		w.writing = w.writing[:n:n]
 	} else {
 		w.limit = 0
 	}
@@ -95,7 +97,10 @@ func (w *letterWriter) succeeded() {
 	if w.held {
 		w.log.Info("dead letters can be written again; emitter resumed")
 	}
-	w.held, w.cause, w.failures, w.notBefore = false, "", 0, time.Time{}
+	w.held = false
+	w.cause = ""
+	w.failures = 0
+	w.notBefore = time.Time{}
 }
 
 // failed queues the letters again and holds the emitter, if there are any. Their deliveries stay pending (K8).
@@ -110,13 +115,15 @@ func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
 	if !w.held {
 		w.log.Error("cannot write dead letters; emitter is held", "error", err)
 	}
-	w.held, w.cause = true, err.Error()
+	w.held = true
+	w.cause = err.Error()
 }
 
 // abandon removes and returns the queued letters if the volume fails.
 func (w *letterWriter) abandon() (letters []unwrittenLetter) {
 	if w.held {
-		letters, w.queued = w.queued, nil
+		letters = w.queued
+		w.queued = nil
 	}
 	return letters
 }

@@ -23,7 +23,8 @@ func (m *memory) full() bool { return !m.fits(1) }
 // load gives bs its payload, unless it has one.
 func (m *memory) load(bs *trackedBatch, deliveries []Delivery) {
 	if bs.deliveries == nil {
-		bs.deliveries, bs.bytes = deliveries, weight(deliveries)
+		bs.deliveries = deliveries
+		bs.bytes = weight(deliveries)
 		m.loaded += bs.bytes
 	}
 }
@@ -50,7 +51,10 @@ func (m *memory) reserve(bs *trackedBatch) {
 	}
 }
 
-func (m *memory) unreserve(bs *trackedBatch) { m.reloading, bs.reserved = m.reloading-bs.reserved, 0 }
+func (m *memory) unreserve(bs *trackedBatch) {
+	m.reloading -= bs.reserved
+	bs.reserved = 0
+}
 
 // historyKept bounds the attempts that are remembered for a dead letter.
 const historyKept = 8

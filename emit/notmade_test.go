@@ -21,7 +21,8 @@ func TestUnsentRequestDoesNotCountAsAnAttempt(t *testing.T) {
 			w := newHarness(t)
 			tries := 0
 			w.deliver = func(context.Context, *Batch) Result {
-				if tries++; tries <= 5 {
+				tries++
+				if tries <= 5 {
 					return sink.NoDescriptor
 				}
 				return Result{OK: true}

@@ -138,7 +138,8 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 		return
 	}
 	n := o.nextSize()
-	o.proposing, o.queued = o.queued[:n:n], o.queued[n:]
+	o.proposing = o.queued[:n:n]
+	o.queued = o.queued[n:]
 	o.since = now
 	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
 	// stores a bit for each of the others.
@@ -193,7 +194,8 @@ func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
 			return err
 		}
 		o.meter.proposed("failed")
-		if failures++; failures == 1 {
+		failures++
+		if failures == 1 {
 			o.log.Warn("cannot commit outcomes; retrying", "error", err)
 		}
 		loop.Sleep(ctx, pause(20*time.Millisecond, 2*time.Second, failures))

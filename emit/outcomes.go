@@ -23,7 +23,8 @@ func (r *runner) resolve(bs *trackedBatch, kind delivery.Kind, like Outcome) {
 		out := like
 		out.First, out.Last = p.first, p.last
 		if kind == delivery.Dead || kind == delivery.Poison {
-			out.Positions, out.BatchID = p.positions(), bs.id
+			out.Positions = p.positions()
+			out.BatchID = bs.id
 		}
 		outcomes[i] = out
 	}
@@ -47,7 +48,8 @@ func (r *runner) onCommitted(committed []report) {
 
 // onWritten queues the outcomes of dead letters that are on disk (I8).
 func (r *runner) onWritten(err error) {
-	letters, wasHeld := r.letters.take(), r.letters.held
+	letters := r.letters.take()
+	wasHeld := r.letters.held
 	if err != nil {
 		r.letters.failed(r.mode.writeFailed(letters), err)
 	} else {

@@ -58,8 +58,10 @@ func (div *division) newPart(deliveries []Delivery) *trackedBatch {
 
 func (p *push) failPart(part *trackedBatch, res Result) {
 	out := part.newOutcome(p.cfg.Now())
-	out.Class, out.Reason = res.Class, oneLine(res.Reason)
-	if part.lastFailed = out.At; part.firstFailed.IsZero() {
+	out.Class = res.Class
+	out.Reason = oneLine(res.Reason)
+	part.lastFailed = out.At
+	if part.firstFailed.IsZero() {
 		part.firstFailed = out.At
 	}
 	part.history = append(part.history, delivery.Attempt{At: out.At, Class: out.Class, Reason: out.Reason, Body: res.Body})

@@ -76,13 +76,15 @@ func (c partialFailure) check(t *testing.T) {
 	w.deliver = func(ctx context.Context, b *Batch) Result {
 		var fails bool
 		w.set(func() { fails = events[b.First].fails && time.Since(w.began) < c.lasts })
-		if loop.Sleep(ctx, answerTime); fails && c.hangs {
+		loop.Sleep(ctx, answerTime)
+		if fails && c.hangs {
 			loop.Sleep(ctx, cfg.Emitter.Webhook.Timeout.Duration()-answerTime)
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		e := &events[b.First]
-		if e.attempts++; fails {
+		e.attempts++
+		if fails {
 			return c.failure
 		}
 		e.took = time.Since(e.added)

@@ -122,7 +122,9 @@ func (*pull) heldUntil(uint64) (time.Time, bool) { return time.Time{}, false }
 
 func (p *pull) enter(bs *trackedBatch, prior Prior) {
 	m := &message{trackedBatch: bs, position: bs.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
-	bs.attempts, bs.firstFailed, bs.lastFailed = prior.Attempts, prior.FirstFailed, prior.LastFailed
+	bs.attempts = prior.Attempts
+	bs.firstFailed = prior.FirstFailed
+	bs.lastFailed = prior.LastFailed
 	p.messages[bs.first] = m
 	p.counts[blocked]++
 	p.run.lanes.enter(bs)
@@ -212,7 +214,8 @@ func (p *pull) offer(m *message) {
 
 func (p *pull) makeReady(m *message) {
 	p.setState(m, ready)
-	m.since, m.listed = p.cfg.Now(), p.listOf(m).PushBack(m)
+	m.since = p.cfg.Now()
+	m.listed = p.listOf(m).PushBack(m)
 }
 
 func (p *pull) listOf(m *message) *list.List {
@@ -282,7 +285,9 @@ func (p *pull) conclude(m *message, kind delivery.Kind, reason string) {
 // note queues an outcome that leaves m pending. It takes the range, the attempts and the time from m.
 func (p *pull) note(m *message, out Outcome) {
 	own := m.newOutcome(p.cfg.Now())
-	out.First, out.Last, out.Attempts, out.At = own.First, own.Last, own.Attempts, own.At
+	out.First, out.Last = own.First, own.Last
+	out.Attempts = own.Attempts
+	out.At = own.At
 	m.lastFailed = out.At
 	p.run.outbox.note(m.trackedBatch, delivery.Failed, out)
 }
@@ -294,17 +299,21 @@ func (h leaseHeap) Len() int           { return len(h) }
 func (h leaseHeap) Less(i, j int) bool { return h[i].ends.Before(h[j].ends) }
 func (h leaseHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
+	h[i].index = i
+	h[j].index = j
 }
 
 func (h *leaseHeap) Push(x any) {
 	m := x.(*message)
-	m.index, *h = len(*h), append(*h, m)
+	m.index = len(*h)
+	*h = append(*h, m)
 }
 
 func (h *leaseHeap) Pop() any {
 	n := len(*h) - 1
 	m := (*h)[n]
-	(*h)[n], m.index, *h = nil, -1, (*h)[:n]
+	m.index = -1
+	(*h)[n] = nil
+	*h = (*h)[:n]
 	return m
 }

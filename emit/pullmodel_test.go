@@ -58,7 +58,8 @@ func (m *queueModel) send() {
 	e := &queueModelEvent{seq: uint64(len(m.events) + 1), key: uint64(m.dice.roll(3)), accepted: time.Now()}
 	edits, delay := []func(*Delivery){queueKey(e.key)}, m.cfg.Emitter.Queue.Delay.Duration()
 	if own := m.dice.roll(10); own < 5 {
-		if edits = append(edits, queueDelay(own)); m.cfg.Order == spec.OrderNone {
+		edits = append(edits, queueDelay(own))
+		if m.cfg.Order == spec.OrderNone {
 			delay = time.Duration(own) * time.Second
 		}
 	}
@@ -74,7 +75,8 @@ func (m *queueModel) available() (seqs []uint64) {
 			continue
 		}
 		behind := m.cfg.Order == spec.OrderTotal && len(pending) > 0 || m.cfg.Order == spec.OrderKey && e.key != 0 && pending[e.key]
-		if pending[e.key] = true; !behind && !e.hidden() {
+		pending[e.key] = true
+		if !behind && !e.hidden() {
 			seqs = append(seqs, e.seq)
 		}
 	}
@@ -91,7 +93,8 @@ func (m *queueModel) take() {
 	for _, r := range got {
 		require.Contains(m.t, available, r.Seq)
 		e := m.events[r.Seq-1]
-		if e.receives++; e.receives == 1 {
+		e.receives++
+		if e.receives == 1 {
 			e.first = now
 		}
 		e.hiddenUntil = now.Add(length)

@@ -88,13 +88,17 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 	if q.AllOrNone && p.counts[ready] < q.Most {
 		return nil, nil
 	}
-	full, bytes, reason := p.counts[ready] == 0 && p.run.loan.refused, 0, oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
+	full := p.counts[ready] == 0 && p.run.loan.refused
+	bytes := 0
+	reason := oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
 	for len(got) < q.Most && p.offers(now) {
 		m := p.nextReady()
-		if full = m == nil; full {
+		full = m == nil
+		if full {
 			break
 		}
-		if bytes += m.bytes; bytes > receiveBytes && len(got) > 0 {
+		bytes += m.bytes
+		if bytes > receiveBytes && len(got) > 0 {
 			break
 		}
 		p.pace.AllowN(now, 1)
@@ -129,7 +133,9 @@ func (p *pull) lease(m *message, length time.Duration, reason string) Received {
 	m.attempts++
 	m.unreported++
 	p.setLease(m, length, reason)
-	m.received, p.lastReceive, p.freshIsNext = m.lastFailed, m.lastFailed, m.attempts > 1
+	m.received = m.lastFailed
+	p.lastReceive = m.lastFailed
+	p.freshIsNext = m.attempts > 1
 	if m.attempts == 1 {
 		m.firstFailed = m.received
 		p.rows--
@@ -146,11 +152,13 @@ func (p *pull) lease(m *message, length time.Duration, reason string) Received {
 // setLease queues a lease or its new length. The length counts from the commit, so that a slow commit does not use it
 // up. The next Run counts from the outcome's time, which is never before the worker's call.
 func (p *pull) setLease(m *message, length time.Duration, reason string) {
-	m.length, m.reason = length, reason
+	m.length = length
+	m.reason = reason
 	p.note(m, Outcome{Class: delivery.ClassLease, Reason: reason, RetryAfter: length})
 	m.uncommitted++
 	p.run.outbox.afterCommit(func() {
-		if m.uncommitted--; m.uncommitted == 0 && m.state == leased {
+		m.uncommitted--
+		if m.uncommitted == 0 && m.state == leased {
 			m.ends = time.Now().Add(m.length)
 			heap.Push(&p.leases, m)
 		}

@@ -56,7 +56,8 @@ func (p *pull) giveUp(now time.Time) {
 func (p *pull) onSpent(m *message, b Batch, err error) {
 	p.run.slots.used--
 	p.run.memory.unreserve(m.trackedBatch)
-	to, cause := p.cfg.Emitter.Queue.Redrive, fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
+	to := p.cfg.Emitter.Queue.Redrive
+	cause := fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
 	switch {
 	case p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last): // by a discard, or by a late outcome of the previous Run
 		p.run.finish(m.trackedBatch)
@@ -69,7 +70,8 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 		p.park(m)
 	default:
 		out := m.newOutcome(p.cfg.Now())
-		if out.Reason = m.reason; err != nil {
+		out.Reason = m.reason
+		if err != nil {
 			out.Reason = oneLine(m.reason + "; no redrive: " + err.Error())
 		}
 		m.id = b.ID

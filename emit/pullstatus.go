@@ -56,9 +56,12 @@ func (p *pull) noteIfOften(m *message) {
 
 // A lease that ends is no failure of the emitter. Only a redrive can fail.
 func (p *pull) describe(s *Status, _ time.Time) {
-	s.Queue, s.LastSuccess, s.InFlight = p.queueStatus(), p.lastAck, p.counts[leased]
+	s.Queue = p.queueStatus()
+	s.LastSuccess = p.lastAck
+	s.InFlight = p.counts[leased]
 	if p.trouble != nil {
-		s.LastFailure, s.Retrying = p.trouble, p.counts[spent]
+		s.LastFailure = p.trouble
+		s.Retrying = p.counts[spent]
 	}
 }
 

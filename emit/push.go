@@ -78,14 +78,16 @@ func (p *push) looksAhead() bool { return p.chooser.searching() && p.cfg.Emitter
 func (p *push) enter(bs *trackedBatch, prior Prior) {
 	if p.cfg.atMostOnce() && (prior.Attempted || prior.Attempts > 0) {
 		out := bs.newOutcome(p.cfg.Now())
-		out.Class, out.Reason = delivery.ClassTransient, "the only attempt was announced and has no outcome"
+		out.Class = delivery.ClassTransient
+		out.Reason = "the only attempt was announced and has no outcome"
 		if !prior.Attempted {
 			out.Reason = "it was attempted before the channel became at-most-once"
 		}
 		p.run.resolve(bs, delivery.Lost, out)
 		return
 	}
-	now, free := time.Now(), p.run.lanes.enter(bs)
+	now := time.Now()
+	free := p.run.lanes.enter(bs)
 	if prior.Attempts > 0 {
 		p.resume(bs, prior, now)
 	}
@@ -99,7 +101,10 @@ func (p *push) enter(bs *trackedBatch, prior Prior) {
 
 // resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
 func (p *push) resume(bs *trackedBatch, prior Prior, now time.Time) {
-	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = prior.Attempts, prior.FirstFailed, prior.LastFailed, prior.Paused
+	bs.attempts = prior.Attempts
+	bs.firstFailed = prior.FirstFailed
+	bs.lastFailed = prior.LastFailed
+	bs.paused = prior.Paused
 	if prior.LastFailed.After(p.inherited.At) {
 		p.inherited = delivery.Attempt{At: prior.LastFailed, Class: prior.Class, Status: prior.Status, Reason: prior.Reason}
 	}

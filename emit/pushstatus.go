@@ -3,17 +3,24 @@ package emit
 import "time"
 
 func (p *push) describe(s *Status, now time.Time) {
-	t, clusterNow := p.run.deps.Target.Status(), p.cfg.Now()
+	t := p.run.deps.Target.Status()
+	clusterNow := p.cfg.Now()
 	inCluster := func(local time.Time) time.Time {
 		if local.IsZero() {
 			return local
 		}
 		return clusterNow.Add(local.Sub(now))
 	}
-	s.LastSuccess, s.FailingSince, s.Down = inCluster(t.LastOK), inCluster(t.FailingSince), t.Open && now.Sub(t.OpenSince) >= downAfter
-	s.InFlight, s.Retrying, s.Limited, s.Pace = p.run.slots.used, p.deferred(), p.limited, t.Pace
+	s.LastSuccess = inCluster(t.LastOK)
+	s.FailingSince = inCluster(t.FailingSince)
+	s.Down = t.Open && now.Sub(t.OpenSince) >= downAfter
+	s.InFlight = p.run.slots.used
+	s.Retrying = p.deferred()
+	s.Limited = p.limited
+	s.Pace = t.Pace
 	if f := t.LastFailure; !f.At.IsZero() {
-		f.At, f.Reason = inCluster(f.At), oneLine(f.Reason)
+		f.At = inCluster(f.At)
+		f.Reason = oneLine(f.Reason)
 		s.LastFailure = &f
 	} else if !p.inherited.At.IsZero() {
 		s.LastFailure = new(p.inherited)

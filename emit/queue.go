@@ -89,7 +89,8 @@ func (c *Control) Receive(ctx context.Context, q Receive) ([]Received, error) {
 		}
 		var err error
 		deps = p.run.deps.Queue
-		if got, err = p.receive(q, now); len(got) > 0 {
+		got, err = p.receive(q, now)
+		if len(got) > 0 {
 			p.confirm(c)
 		} else {
 			c.answer <- err

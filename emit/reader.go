@@ -62,8 +62,10 @@ func (r *reader) readNext() {
 
 // take ends readNext, and returns its batch unless it failed or the reader has stopped.
 func (r *reader) take() (c Batch, ok bool) {
-	c, err := r.next.c, r.next.err
-	r.busy, r.next = false, readDone{} // releases the payload
+	c = r.next.c
+	err := r.next.err
+	r.busy = false
+	r.next = readDone{} // releases the payload
 	if r.stopped() {
 		return Batch{}, false
 	}
@@ -81,7 +83,8 @@ func (r *reader) take() (c Batch, ok bool) {
 	if r.failures > 0 {
 		r.log.Info("pending deliveries can be read again")
 	}
-	r.failures, r.notBefore = 0, time.Time{}
+	r.failures = 0
+	r.notBefore = time.Time{}
 	return c, true
 }
 

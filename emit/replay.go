@@ -103,7 +103,8 @@ func (t *Turn) Send(ctx context.Context, s Supplier) error {
 			continue
 		}
 		verdict, next := budget.charge(res)
-		if s.Settle(verdict); verdict.Last || len(t.batch.Deliveries) == 0 {
+		s.Settle(verdict)
+		if verdict.Last || len(t.batch.Deliveries) == 0 {
 			break
 		}
 		loop.Sleep(ctx, time.Until(next))

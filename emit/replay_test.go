@@ -114,7 +114,8 @@ func (g *graveyard) Load(_ context.Context, letters []OpenLetter) (out []Deliver
 func (g *graveyard) Claim(_ context.Context, c Claim, seqs []uint64) (out []delivery.LetterState, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.claims++; g.claimErr != nil {
+	g.claims++
+	if g.claimErr != nil {
 		return nil, g.claimErr
 	}
 	for _, seq := range seqs {

@@ -17,13 +17,17 @@ type Choice struct {
 // choose divides the letters of one batch into a group to send and a group to close. It answers the refused ones.
 func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups []replayGroup, err error) {
 	choices := make([]Choice, len(letters))
-	if g.letters = letters; g.to.Choose != nil && !g.claim.IgnoreFilter {
+	g.letters = letters
+	if g.to.Choose != nil && !g.claim.IgnoreFilter {
 		if choices, err = g.to.Choose(ctx, letters); err != nil {
 			return nil, err
 		}
 	}
-	send, filtered := g, g
-	send.letters, filtered.letters, filtered.filtered = nil, nil, true
+	send := g
+	filtered := g
+	send.letters = nil
+	filtered.letters = nil
+	filtered.filtered = true
 	for i, l := range g.letters {
 		switch c := choices[i]; {
 		case c.Refusal != "":

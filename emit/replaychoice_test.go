@@ -22,7 +22,8 @@ type troubled struct {
 func (g *troubled) fail(method string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.fails[method]--; g.fails[method] >= 0 {
+	g.fails[method]--
+	if g.fails[method] >= 0 {
 		return errRefused
 	}
 	return nil

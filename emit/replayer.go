@@ -133,7 +133,8 @@ func (r *Replayer) enter() bool {
 // ownGroup returns a group without letters, in a new Replay to the emitter's own destination.
 func (r *Replayer) ownGroup(kind target.Kind, claim Claim) replayGroup {
 	p := newReplay(r.attempts, kind, r.cfg.Config, r.deps.Deps)
-	p.order, p.scan = &r.order, r.cfg.Scan
+	p.order = &r.order
+	p.scan = r.cfg.Scan
 	if kind == target.Manual {
 		p.slots = &r.slots
 	}

@@ -59,7 +59,8 @@ func PausedDetail(emitter string) string {
 // outline makes the batch of the letters, under their original batch id. It keeps only the order keys of the events,
 // because the group may wait for long. It fails if the channel needs those keys, and they cannot be read.
 func (g *replayGroup) outline(ctx context.Context) error {
-	first, deliveries := g.letters[0], make([]Delivery, len(g.letters))
+	first := g.letters[0]
+	deliveries := make([]Delivery, len(g.letters))
 	for i, l := range g.letters {
 		deliveries[i].Seq = l.Seq
 	}
@@ -87,7 +88,8 @@ func (g *replayGroup) send(ctx context.Context, turn *Turn) error {
 		err = turn.Send(ctx, g)
 	}
 	_, held := errors.AsType[keyHeld](err)
-	switch _, later := errors.AsType[throttled](err); {
+	_, later := errors.AsType[throttled](err)
+	switch {
 	case err == nil, later, held, errors.Is(err, errAnswered):
 	case errors.Is(err, errCutOff):
 		g.deps.Letters.Over(g.claim, g.seqs())
@@ -165,7 +167,8 @@ func (g *replayGroup) claimAll() error {
 			got = append(got, g.letters[i].Seq)
 		}
 	}
-	if g.claimed = len(got) == len(g.letters); g.claimed {
+	g.claimed = len(got) == len(g.letters)
+	if g.claimed {
 		return nil
 	}
 	if len(got) > 0 {
@@ -191,12 +194,16 @@ func (g *replayGroup) release(seqs []uint64) {
 
 // outcomeOf returns the outcome for a result, and the status for the operator, without its id.
 func (g *replayGroup) outcomeOf(res Result, at time.Time) (Outcome, ReplayStatus) {
-	out, state := Outcome{Kind: delivery.Replayed, Attempts: 1, At: at, Status: res.Status}, ReplayDelivered
+	out := Outcome{Kind: delivery.Replayed, Attempts: 1, At: at, Status: res.Status}
+	state := ReplayDelivered
 	switch {
 	case g.filtered:
 		return Outcome{Kind: delivery.Filtered, At: at}, ReplayStatus{State: ReplayFiltered, Detail: detailFiltered}
 	case !res.OK:
-		out.Kind, out.Class, out.Reason, state = delivery.ReplayFailed, res.Class, oneLine(res.Reason), ReplayNotDelivered
+		out.Kind = delivery.ReplayFailed
+		out.Class = res.Class
+		out.Reason = oneLine(res.Reason)
+		state = ReplayNotDelivered
 	case g.to.Name != "":
 		out.Reason = "through emitter " + g.to.Name
 	case g.cfg.Emitter.Queue != nil: // says where the copy is
@@ -211,7 +218,8 @@ func (g *replayGroup) finishCopy(res Result) {
 	for _, l := range g.letters {
 		status := ReplayStatus{ID: l.ID, State: ReplayDelivered, Detail: "copied to " + g.to.Name + "; the dead letter stays open"}
 		if res := res.Of(l.Seq); !res.OK {
-			status.State, status.Detail = ReplayNotDelivered, oneLine(res.Reason)
+			status.State = ReplayNotDelivered
+			status.Detail = oneLine(res.Reason)
 		}
 		g.log.Info("dead letter copied", "id", l.ID, "to", g.to.Name, "result", status.State)
 		g.answer(status)
@@ -243,7 +251,8 @@ func (g *replayGroup) finish(res Result) {
 	for i, l := range g.letters {
 		res := res.Of(l.Seq)
 		out, status := g.outcomeOf(res, at)
-		status.ID, results[i] = l.ID, ReplayResult{Letter: l, Closed: res.OK}
+		status.ID = l.ID
+		results[i] = ReplayResult{Letter: l, Closed: res.OK}
 		if !res.OK {
 			results[i].Letter.Redeliveries++
 			results[i].Attempt = delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: res.Body}

@@ -69,7 +69,8 @@ func (r *Replayer) replayIDs(ctx, open context.Context, request replayGroup, ids
 
 // findGroups returns the groups to replay, in log order. It answers the ids that cannot be replayed.
 func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []string) (groups []replayGroup) {
-	taken, unread := map[string]bool{}, "" // taken ids are handled already, possibly as siblings
+	taken := map[string]bool{} // handled already, possibly as siblings
+	unread := ""
 	var running []replayGroup
 	for _, id := range ids {
 		if taken[id] {
@@ -77,7 +78,8 @@ func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []st
 		}
 		letters, inProgress, err := r.lettersOf(ctx, request, id)
 		var found []replayGroup
-		if g := request; inProgress {
+		if inProgress {
+			g := request
 			g.letters = letters
 			err = g.outline(ctx)
 			running = append(running, g)
@@ -85,7 +87,8 @@ func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []st
 			found, err = request.choose(ctx, letters)
 		}
 		for _, l := range append(letters, OpenLetter{ID: id}) {
-			if taken[l.ID] = true; err != nil {
+			taken[l.ID] = true
+			if err != nil {
 				request.report(ReplayStatus{ID: l.ID, State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())})
 				unread = id
 			}

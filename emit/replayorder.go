@@ -31,7 +31,8 @@ type Turn struct {
 
 // Queue gives b the next turn in its lanes. Call it in log order. b needs its order keys, but no payload yet.
 func (p *Replay) Queue(b *Batch) *Turn {
-	t, o := &Turn{replay: p, batch: b, done: make(chan struct{})}, p.order
+	t := &Turn{replay: p, batch: b, done: make(chan struct{})}
+	o := p.order
 	if len(b.Deliveries) > 0 {
 		t.lanes = LaneKeys(p.cfg.Order, b.Deliveries)
 	}
@@ -55,7 +56,8 @@ func (t *Turn) wait(ctx context.Context) error {
 		<-before.done
 		t.blocker = cmp.Or(t.blocker, before.blocker)
 	}
-	t.behind, t.blocker = nil, cmp.Or(t.blocker, t.replay.blockerOf(t.lanes))
+	t.behind = nil
+	t.blocker = cmp.Or(t.blocker, t.replay.blockerOf(t.lanes))
 	switch {
 	case ctx.Err() != nil:
 		return errStopping
@@ -93,7 +95,8 @@ func (p *Replay) Block(lanes []uint64, undelivered string) (blocked []uint64) {
 	defer p.mu.Unlock()
 	for _, lane := range lanes {
 		if p.blocked[lane] == "" {
-			p.blocked[lane], blocked = undelivered, append(blocked, lane)
+			p.blocked[lane] = undelivered
+			blocked = append(blocked, lane)
 		}
 	}
 	return blocked

@@ -79,11 +79,15 @@ func (b *replayBudget) charge(res Result) (v Verdict, next time.Time) {
 		b.firstFailed = now
 	}
 	v = Verdict{Result: res, Counts: b.blames(res, now)}
-	retry, tried := b.cfg.Emitter.Retry, &b.counted
+	retry := b.cfg.Emitter.Retry
+	tried := &b.counted
 	if !v.Counts {
-		retry, tried = spec.Retry{Backoff: retry.Backoff}, &b.free
+		retry = spec.Retry{Backoff: retry.Backoff}
+		tried = &b.free
 	}
-	tried.Attempts, tried.Class, tried.LastFailed = tried.Attempts+1, res.Class, now
+	tried.Attempts++
+	tried.Class = res.Class
+	tried.LastFailed = now
 	if tried.Attempts == 1 {
 		tried.FirstFailed = now
 	}

@@ -62,7 +62,8 @@ func (a *replies) put(s ReplayStatus) {
 		return
 	}
 	a.of[s.ID] = s
-	if a.waiting--; a.waiting == 0 {
+	a.waiting--
+	if a.waiting == 0 {
 		close(a.all)
 	}
 }
@@ -72,7 +73,8 @@ func (a *replies) inOrder(ids []string) []ReplayStatus {
 	defer a.mu.Unlock()
 	out := make([]ReplayStatus, len(ids))
 	for i, id := range ids {
-		if out[i] = a.of[id]; out[i].ID == "" {
+		out[i] = a.of[id]
+		if out[i].ID == "" {
 			out[i] = ReplayStatus{ID: id, State: ReplayUnknown, Detail: "timed out; look up the id for the result"}
 		}
 	}

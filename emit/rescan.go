@@ -62,12 +62,15 @@ func (r *Replayer) releaseStale(ctx context.Context) bool {
 
 // scan visits each letter once, starting above after and wrapping around. It returns where to resume.
 func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
-	start, wrapped := after, after == 0
+	start := after
+	wrapped := after == 0
 	s := scanProgress{rate: 1, began: r.deps.Letters.Stamp()}
 	round := r.ownGroup(target.Scheduled, Claim{Scheduled: true})
 	switch r.cfg.Order {
 	case spec.OrderTotal: // only the oldest letter may be sent
-		start, after, wrapped = 0, 0, true
+		start = 0
+		after = 0
+		wrapped = true
 	case spec.OrderKey: // the letters up to start hold their lanes, so the first round must see them
 		after = 0
 	}
@@ -82,7 +85,8 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			if wrapped || start == 0 {
 				return 0
 			}
-			after, wrapped = 0, true
+			after = 0
+			wrapped = true
 			round = r.ownGroup(target.Scheduled, round.claim) // no lane is blocked yet
 			continue
 		}
@@ -154,10 +158,12 @@ func (s *scanProgress) goOn(ctx context.Context, g *replayGroup, err error, heal
 	}
 	s.tried++
 	if g.undelivered == "" {
-		s.row, s.rate = 0, min(2*s.rate, g.replay.rule.rate)
+		s.row = 0
+		s.rate = min(2*s.rate, g.replay.rule.rate)
 	} else {
 		s.failed++
-		s.row, s.rate = s.row+1, 1
+		s.row++
+		s.rate = 1
 	}
 	if s.row >= scanFailures || (s.row > 0 && !healthy) || (s.tried >= scanSample && 2*s.failed > s.tried) {
 		g.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
@@ -181,7 +187,8 @@ func (g *replayGroup) sendWhenAdmitted(ctx context.Context) error {
 // next removes a group from the page. whole is false if the rest of its batch is not known.
 func (g replayGroup) next(ctx context.Context, page *[]OpenLetter) (_ replayGroup, whole bool) {
 	_, _ = rand.Read(g.claim.ID[:])
-	g.letters, *page = (*page)[:1:1], (*page)[1:]
+	g.letters = (*page)[:1:1]
+	*page = (*page)[1:]
 	all, err := g.together(ctx, g.letters[0])
 	if len(all) > 1 {
 		g.letters = all

@@ -52,8 +52,10 @@ func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duratio
 		// The last attempt is made when the ttl ends rather than a whole backoff after it.
 		left := ttl - t.used()
 		lo, _ := target.BackoffBounds(retry)
-		if left = max(left, lo); left <= wait {
-			wait, n.Last = left, true
+		left = max(left, lo)
+		if left <= wait {
+			wait = left
+			n.Last = true
 		}
 	}
 	n.At = t.LastFailed.Add(wait)

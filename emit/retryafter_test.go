@@ -38,7 +38,8 @@ func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 				g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
 					mu.Lock()
 					defer mu.Unlock()
-					if at = append(at, time.Now()); len(at) == 1 {
+					at = append(at, time.Now())
+					if len(at) == 1 {
 						for _, h := range c.header {
 							w.Header().Add("Retry-After", h)
 						}

@@ -54,7 +54,8 @@ func (m *Room) takeBack(channel string, n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lent -= n
-	if m.to[channel] -= n; m.to[channel] == 0 {
+	m.to[channel] -= n
+	if m.to[channel] == 0 {
 		delete(m.to, channel)
 	}
 }

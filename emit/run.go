@@ -122,7 +122,8 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 func (r *runner) loop(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	ended, hurry := ctx.Done(), r.cfg.Hurry
+	ended := ctx.Done()
+	hurry := r.cfg.Hurry
 	lost := r.deps.Lease.Lost()
 	for {
 		now := time.Now()

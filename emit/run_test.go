@@ -41,7 +41,8 @@ func TestDeliveryIsDoneOnlyAfterItsOutcomeCommitted(t *testing.T) {
 		w := newHarness(t)
 		tries := 0
 		w.propose = func([]Outcome) error {
-			if tries++; tries < 6 {
+			tries++
+			if tries < 6 {
 				return errRefused
 			}
 			return nil

@@ -48,7 +48,8 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 		return true
 	}
 	s.retries.deleteFunc(take)
-	if s.notDue = slices.DeleteFunc(s.notDue, take); len(removed) > 0 {
+	s.notDue = slices.DeleteFunc(s.notDue, take)
+	if len(removed) > 0 {
 		heap.Init(&s.notDue)
 	}
 	return removed

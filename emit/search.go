@@ -41,7 +41,9 @@ func (s *search) next(queue []*trackedBatch) (int, origin) {
 func (s *search) learn(bs *trackedBatch, failed bool) {
 	switch {
 	case bs.pushed.origin == sample && !failed:
-		s.found, s.up, s.down = bs.first, true, true
+		s.found = bs.first
+		s.up = true
+		s.down = true
 	case bs.pushed.origin == sample || !failed:
 	case bs.first > s.found:
 		s.up = false

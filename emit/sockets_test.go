@@ -179,7 +179,8 @@ func TestEveryRepeatCarriesTheSameIDs(t *testing.T) { // P6
 		g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			if tries[id]++; tries[id] < 3 {
+			tries[id]++
+			if tries[id] < 3 {
 				w.WriteHeader(503)
 			}
 		})
@@ -228,7 +229,8 @@ func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
 		g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			if at = append(at, time.Now()); len(at) == 1 {
+			at = append(at, time.Now())
+			if len(at) == 1 {
 				w.Header().Set("Retry-After", "1")
 				w.WriteHeader(429)
 			}

@@ -45,7 +45,9 @@ func (c Config) graceOf(ctx context.Context) time.Duration {
 // within sets the shutdown deadlines relative to now. It never extends them.
 func (s *stopState) within(now time.Time, grace, drain time.Duration) {
 	if cut := now.Add(grace); s.cutAt.IsZero() || cut.Before(s.cutAt) {
-		s.cutAt, s.leaveAt, s.drainAt = cut, cut.Add(stuckWait), cut.Add(stuckWait+drain)
+		s.cutAt = cut
+		s.leaveAt = cut.Add(stuckWait)
+		s.drainAt = cut.Add(stuckWait + drain)
 	}
 }
 

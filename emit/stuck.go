@@ -97,7 +97,8 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	w.Failures = slices.Clone(own.history)
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {
-		head, w.Behind = before, before.first
+		head = before
+		w.Behind = before.first
 	}
 	if n := len(head.history); n > 0 {
 		w.Response = head.history[n-1].Body

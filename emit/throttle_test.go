@@ -41,7 +41,8 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 				late++
 			}
 			if n > allowed {
-				if refused++; after {
+				refused++
+				if after {
 					lateRefused++
 				}
 				return Result{Status: 429, Class: delivery.ClassTransient, RetryAfter: time.Second}

@@ -41,7 +41,8 @@ func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[u
 		Deliveries: make([]*plugin.Delivery, 0, len(b.Deliveries)),
 	}
 	n := len(b.Deliveries)
-	m.deliveries, m.events = slices.Grow(m.deliveries[:0], n)[:n], slices.Grow(m.events[:0], n)[:n]
+	m.deliveries = slices.Grow(m.deliveries[:0], n)[:n]
+	m.events = slices.Grow(m.events[:0], n)[:n]
 	for i := range b.Deliveries {
 		d := &b.Deliveries[i]
 		if _, failed := failures[d.Seq]; !failed {
@@ -89,7 +90,9 @@ func summarize(b *sink.Batch, failures map[uint64]sink.Failure) sink.Result {
 	res := sink.Result{Failures: failures}
 	for i := range b.Deliveries {
 		if f, ok := failures[b.Deliveries[i].Seq]; ok {
-			res.Class, res.Reason, res.Body = f.Class, f.Reason, f.Body
+			res.Class = f.Class
+			res.Reason = f.Reason
+			res.Body = f.Body
 		}
 		if res.Class == delivery.ClassTransient || res.Class == delivery.ClassAuth {
 			break

@@ -76,7 +76,8 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 }
 
 func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch) sink.Result {
-	channel, failures := s.cfg.Channel(), map[uint64]sink.Failure{}
+	channel := s.cfg.Channel()
+	failures := map[uint64]sink.Failure{}
 	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
 		return failed(err)
 	}

@@ -27,7 +27,8 @@ func (r Result) Of(seq uint64) Result {
 func (r Result) Runs(deliveries []Delivery) iter.Seq2[[]Delivery, Result] {
 	return func(yield func([]Delivery, Result) bool) {
 		for rest := deliveries; len(rest) > 0; {
-			n, first := 1, rest[0].Seq
+			n := 1
+			first := rest[0].Seq
 			for n < len(rest) && r.Failures[rest[n].Seq] == r.Failures[first] {
 				n++
 			}

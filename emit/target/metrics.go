@@ -50,7 +50,9 @@ type meter struct {
 }
 
 func newMeter(cfg Config) meter {
-	m, channel, emitter := cfg.Metrics, cfg.Channel, cfg.Emitter.Name
+	m := cfg.Metrics
+	channel := cfg.Channel
+	emitter := cfg.Emitter.Name
 	if m == nil {
 		m = NewMetrics(nil)
 	}

@@ -136,14 +136,16 @@ func (p *pacer) refused(now time.Time, key uint64) (total bool) {
 	}
 	copy(p.keys[1:], p.keys[:])
 	p.keys[0] = key
-	if p.inRow++; p.inRow >= paceRefusals {
+	p.inRow++
+	if p.inRow >= paceRefusals {
 		switch recent := p.recent.perSecond(now); {
 		case recent == 0:
 			*p = pacer{}
 			return true
 		case p.rate == 0 || p.rate > 2*recent:
 			p.lower(now, recent, paceShortRest)
-			p.recent, p.pauseTo = secondCounter{}, p.settled
+			p.recent = secondCounter{}
+			p.pauseTo = p.settled
 			return false
 		}
 	}
@@ -160,9 +162,11 @@ func (p *pacer) judge(now time.Time) {
 	if now.Sub(p.sample.last) > max(sampleGap, 8*p.interval()) {
 		p.sample.interrupted = true
 	}
-	p.sample.previous, p.sample.last = p.sample.last, now
+	p.sample.previous = p.sample.last
+	p.sample.last = now
 	s := p.sample
-	took, answers := now.Sub(s.since), s.accepted+s.refused
+	took := now.Sub(s.since)
+	answers := s.accepted + s.refused
 	if took < sampleMin || took < sampleMax && s.refused < paceRefusals && answers < sampleAnswers {
 		return
 	}
@@ -197,7 +201,8 @@ func (p *pacer) adjust(now time.Time, s sample) {
 // adopt lowers the rate to a measured limit. It pauses for the refused share of a second if the destination's
 // allowance is used up, because further requests would only get more keys held.
 func (p *pacer) adopt(now time.Time, limit, share float64) {
-	rest, usedUp := paceFirstRest, p.near() || p.inRow > 1
+	rest := paceFirstRest
+	usedUp := p.near() || p.inRow > 1
 	if p.measured {
 		rest = paceRest
 	}
@@ -218,9 +223,11 @@ func (p *pacer) lower(now time.Time, accepted float64, rest time.Duration) {
 // raise lifts the limit altogether once the emitter uses only a small part of it.
 func (p *pacer) raise(now time.Time, factor float64) {
 	p.raiseAt = now.Add(sampleMin)
-	p.rate, p.rest = p.rate*factor, 0
+	p.rate *= factor
+	p.rest = 0
 	if p.rate > 4*max(1, p.recent.perSecond(now)) {
-		p.rate, p.measured = 0, false
+		p.rate = 0
+		p.measured = false
 	}
 }
 

@@ -93,7 +93,8 @@ type Sent struct {
 
 // Send makes the attempt, unless the lease is lost or ctx has ended. It returns soon after ctx ends.
 func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
-	t, kind := p.target, kinds[p.ticket.Kind]
+	t := p.target
+	kind := kinds[p.ticket.Kind]
 	if ctx.Err() != nil || !t.lease.Valid() {
 		return Sent{Fate: Withheld}
 	}

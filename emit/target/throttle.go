@@ -90,7 +90,8 @@ func (t *throttle) breakerOf(kind rules) *breaker {
 // enter takes a slot and a turn of the rate, or returns when to ask again. Zero means when an attempt ends.
 func (t *throttle) enter(now time.Time, q Request) (admitted ticket, ok bool, again time.Time) {
 	kind := kinds[q.Kind]
-	b, replayAt := t.breakerOf(kind), later(t.replayAt, t.pendingTurn)
+	b := t.breakerOf(kind)
+	replayAt := later(t.replayAt, t.pendingTurn)
 	switch {
 	case kind.forced:
 		return ticket{Request: q, began: now}, true, time.Time{}
@@ -114,7 +115,8 @@ func (t *throttle) hasSlot(kind rules) bool {
 }
 
 func (t *throttle) count(kind rules, n int) {
-	if t.inFlight += n; kind.repeat {
+	t.inFlight += n
+	if kind.repeat {
 		t.repeating += n
 	}
 }
@@ -178,7 +180,10 @@ func (t *throttle) succeeded(now time.Time, took bool) {
 	if t.fresh.isOpen() {
 		t.limit = min(firstLimit, t.slots)
 	}
-	t.fresh, t.repeats, t.lastAlive, t.failingSince = breaker{}, breaker{}, now, time.Time{}
+	t.fresh = breaker{}
+	t.repeats = breaker{}
+	t.lastAlive = now
+	t.failingSince = time.Time{}
 	if took {
 		t.lastOK = now
 	}
@@ -204,7 +209,8 @@ func (t *throttle) failed(now time.Time, a ticket) {
 	if kind.final { // each failure loses events
 		enough = repeatFailures
 	}
-	if t.fresh.failures++; t.fresh.failures >= max(enough, t.leastFailures) {
+	t.fresh.failures++
+	if t.fresh.failures >= max(enough, t.leastFailures) {
 		t.open(now, &t.fresh, &t.repeats)
 	}
 }

@@ -74,7 +74,8 @@ func (a *answerReader) readLine() error {
 	if !a.midLine {
 		a.advance(bytes.TrimRight(line, "\r\n"))
 	}
-	a.line, a.midLine = line, err != nil
+	a.line = line
+	a.midLine = err != nil
 	return nil
 }
 
@@ -99,18 +100,22 @@ func (a *answerReader) advance(line []byte) {
 		_, status, _ := bytes.Cut(line, []byte(" "))
 		status = bytes.TrimLeft(status, " ")
 		a.bodyless = bytes.HasPrefix(status, []byte("1")) || bytes.HasPrefix(status, []byte("204")) || bytes.HasPrefix(status, []byte("304"))
-		a.next, a.chunked, a.length = headerLine, false, math.MaxInt64 // without a length, the body ends with the connection
+		a.next = headerLine
+		a.chunked = false
+		a.length = math.MaxInt64 // without a length, the body ends with the connection
 	case a.next == headerLine && len(line) > 0:
 		a.noteHeader(line)
 	case a.next == headerLine && a.bodyless, a.next == trailerLine && len(line) == 0:
 		a.next = strayBytes
 	case a.next == headerLine && !a.chunked:
-		a.body, a.next = a.length, strayBytes
+		a.body = a.length
+		a.next = strayBytes
 	case a.next == headerLine, a.next == chunkEnd:
 		a.next = chunkSize
 	case a.next == chunkSize:
 		size, _, _ := bytes.Cut(line, []byte(";"))
-		if a.body, a.next = number(size, 16), chunkEnd; a.body == 0 {
+		a.body, a.next = number(size, 16), chunkEnd
+		if a.body == 0 {
 			a.next = trailerLine
 		}
 	}

@@ -79,14 +79,17 @@ func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 		p.renew()
 		p.transport.DialTLSContext = p.dialer.with(config)
 	}
-	p.loaded, p.pems, p.invalidSince = true, pems, time.Time{}
+	p.loaded = true
+	p.pems = pems
+	p.invalidSince = time.Time{}
 	return p.transport, nil
 }
 
 // renew makes later attempts use new connections. The caller holds mu.
 func (p *pool) renew() {
 	p.transport.CloseIdleConnections() // also closes the busy ones once they become idle
-	p.transport, p.renewed = p.transport.Clone(), time.Now()
+	p.transport = p.transport.Clone()
+	p.renewed = time.Now()
 }
 
 // noteAttempt counts the failures that a server at an outdated address could cause.
@@ -97,7 +100,8 @@ func (p *pool) noteAttempt(failed bool) {
 		p.failures = 0
 		return
 	}
-	if p.failures++; p.failures >= renewFailures && time.Since(p.renewedEarly) >= renewPause {
+	p.failures++
+	if p.failures >= renewFailures && time.Since(p.renewedEarly) >= renewPause {
 		p.renew()
 		p.renewedEarly = p.renewed
 	}

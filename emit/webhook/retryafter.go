@@ -44,7 +44,8 @@ func parseSeconds(s string) (time.Duration, bool) {
 		if s[i] < '0' || s[i] > '9' {
 			return 0, false
 		}
-		if n = n*10 + int64(s[i]-'0'); n > most/10 {
+		n = n*10 + int64(s[i]-'0')
+		if n > most/10 {
 			n = most / 10 // leaves room for one more digit
 		}
 	}

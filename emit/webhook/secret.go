@@ -56,7 +56,8 @@ const redacted = "[redacted]"
 // resolve reads the secrets of one attempt. An error means that a secret is missing or unusable. The events
 // are not at fault, and the next rotation may fix it.
 func (s *Sink) resolve(ctx context.Context) (t target, err error) {
-	t.window, t.mode = s.window, s.spec.Mode
+	t.window = s.window
+	t.mode = s.spec.Mode
 	read := func(ref string) (string, error) {
 		value, err := s.secrets.Read(ctx, ref)
 		if t.secrets == nil {

@@ -45,7 +45,8 @@ func (d dialer) publicTargets(ctx context.Context, address string) (targets []st
 	if err != nil {
 		return nil, err
 	}
-	if ips = slices.DeleteFunc(ips, func(ip netip.Addr) bool { return !public(ip) }); len(ips) == 0 {
+	ips = slices.DeleteFunc(ips, func(ip netip.Addr) bool { return !public(ip) })
+	if len(ips) == 0 {
 		return nil, errPrivate
 	}
 	// IPv4 comes first, because this node cannot know whether the proxy has IPv6.
