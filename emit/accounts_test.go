@@ -35,10 +35,10 @@ func (r *runner) counts() counts {
 
 func (r *runner) recount() (c counts) {
 	one := map[bool]int{true: 1}
-	for _, bs := range r.admitted.all() {
-		c.waiting, c.limited, c.givingUp, c.retries = c.waiting+one[bs.phase != phaseFinished], c.limited+one[bs.pushed.limited], c.givingUp+one[bs.phase == phaseGivingUp], c.retries+one[bs.phase == phaseRetrying]
-		c.loaded, c.reloading = c.loaded+weight(bs.deliveries), c.reloading+bs.reserved
-		for _, a := range bs.history {
+	for _, batch := range r.admitted.all() {
+		c.waiting, c.limited, c.givingUp, c.retries = c.waiting+one[batch.phase != phaseFinished], c.limited+one[batch.pushed.limited], c.givingUp+one[batch.phase == phaseGivingUp], c.retries+one[batch.phase == phaseRetrying]
+		c.loaded, c.reloading = c.loaded+weight(batch.deliveries), c.reloading+batch.reserved
+		for _, a := range batch.history {
 			c.remembered += attemptBytes(a)
 		}
 	}
@@ -51,7 +51,7 @@ func (r *runner) recount() (c counts) {
 	return c
 }
 
-// erratic is a destination that answers in every way, and fails the key 1 for its first minute.
+// erratic is a destination that responds in every way, and fails the key 1 for its first minute.
 type erratic struct {
 	*harness
 	dice  *dice
@@ -60,7 +60,7 @@ type erratic struct {
 
 func (m erratic) JoinsBatches() bool { return m.joins }
 
-func (m erratic) answer(_ context.Context, b *Batch) Result {
+func (m erratic) respond(_ context.Context, b *Batch) Result {
 	time.Sleep(time.Duration(m.dice.roll(200)) * time.Millisecond)
 	failure := transient()
 	failure.Body = foreign.Stored([]byte("later"))
@@ -81,7 +81,7 @@ func (m erratic) answer(_ context.Context, b *Batch) Result {
 }
 
 func (m erratic) sometimes(oneIn int) func() error {
-	return func() error { return map[bool]error{true: errRefused}[m.dice.roll(oneIn) == 0] }
+	return func() error { return map[bool]error{true: errRejected}[m.dice.roll(oneIn) == 0] }
 }
 
 // A count that drifts lets a Run outgrow its limits, or stops it for good.
@@ -101,7 +101,7 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 				w.add(1+m.dice.roll(min(3, cfg.Emitter.Batch.Events)), uint64(max(1, m.dice.roll(8)-3)))
 			}
 			w.batches[7].Deliveries[0].Poison = true
-			w.control, w.deliver, w.source, w.write = NewControl(), m.answer, m.sometimes(30), m.sometimes(4)
+			w.control, w.deliver, w.source, w.write = NewControl(), m.respond, m.sometimes(30), m.sometimes(4)
 			w.propose = func([]Outcome) error { return m.sometimes(10)() }
 			stop := w.startWith(cfg, m)
 			for all := int(w.batches[99].Last); !t.Failed() && w.resolvedCount() < all; time.Sleep(170*time.Millisecond + time.Since(w.began)/100) {
@@ -111,7 +111,7 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.look(func(r *runner) {
 				assert.Zero(t, r.counts(), "seed %d", seed)
-				assert.Zero(t, r.slots.used+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.push().chooser.holds)+len(r.spill.byKey), "seed %d", seed)
+				assert.Zero(t, r.slots.used+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.push().chooser.throttled)+len(r.spill.byKey), "seed %d", seed)
 			})
 			noError(t, stop)
 		})
@@ -129,7 +129,7 @@ func (r *runner) checkBounds(t *testing.T, seed int) {
 	assert.LessOrEqual(t, got.loaded+got.reloading, r.cfg.MemoryBytes+2*weight(make([]Delivery, 4)), "seed %d", seed)
 	assert.LessOrEqual(t, r.slots.used, r.slots.size, "seed %d", seed)
 	assert.True(t, slices.IsSortedFunc(all, func(a, b *trackedBatch) int { return int(a.first) - int(b.first) }), "seed %d", seed)
-	assert.False(t, slices.ContainsFunc(all, func(bs *trackedBatch) bool { return len(bs.history) > historyKept }), "seed %d", seed)
+	assert.False(t, slices.ContainsFunc(all, func(batch *trackedBatch) bool { return len(batch.history) > historyKept }), "seed %d", seed)
 }
 
 func TestEveryByteOfAnEventCountsAgainstTheMemory(t *testing.T) {
@@ -190,35 +190,35 @@ func TestFinishedBatchesDoNotPileUpBehindOneThatWaits(t *testing.T) {
 	})
 }
 
-func TestARoomLendsItsSecondHalfOnlyToGetPastFailures(t *testing.T) {
-	m, lent := NewRoom(16*roomStep), 0
-	for ; m.lend(fmt.Sprint(lent), false); lent++ {
-		require.Equal(t, lent == 7, m.short())
+func TestACapacityGrantsItsSecondHalfOnlyToGetPastFailures(t *testing.T) {
+	m, reserved := NewCapacity(16*capacityStep), 0
+	for ; m.reserve(fmt.Sprint(reserved), false); reserved++ {
+		require.Equal(t, reserved == 7, m.halfUsed())
 	}
-	require.Equal(t, 8, lent)
-	for m.lend("failing", true) {
-		lent++
+	require.Equal(t, 8, reserved)
+	for m.reserve("failing", true) {
+		reserved++
 	}
-	require.Less(t, lent, 16, "one channel leaves room for others")
-	require.True(t, m.lend("other", true))
-	m.takeBack("other", roomStep)
-	m.takeBack("failing", (lent-8)*roomStep)
-	m.takeBack("0", roomStep)
-	require.False(t, m.short())
-	require.Len(t, m.to, 7)
+	require.Less(t, reserved, 16, "one channel leaves capacity for others")
+	require.True(t, m.reserve("other", true))
+	m.release("other", capacityStep)
+	m.release("failing", (reserved-8)*capacityStep)
+	m.release("0", capacityStep)
+	require.False(t, m.halfUsed())
+	require.Len(t, m.byChannel, 7)
 }
 
 func TestHistoriesCountTheirBytesWhileAttemptsComeAndGo(t *testing.T) {
-	m, bs := memory{limit: 1 << 20}, new(trackedBatch)
+	m, batch := memory{limit: 1 << 20}, new(trackedBatch)
 	check := func(want int) {
-		require.Equal(t, []int{want, want * attemptBytes(delivery.Attempt{})}, []int{len(bs.history), m.remembered})
+		require.Equal(t, []int{want, want * attemptBytes(delivery.Attempt{})}, []int{len(batch.history), m.remembered})
 	}
 	for n := range historyKept + 2 {
-		m.remember(bs, Outcome{}, foreign.Text{})
+		m.remember(batch, Outcome{}, foreign.Text{})
 		check(min(n+1, historyKept))
 	}
 	for n := range historyKept + 2 {
-		m.forgetLatest(bs)
+		m.forgetLatest(batch)
 		check(max(0, historyKept-n-1))
 	}
 }

@@ -17,12 +17,12 @@ func (r *runner) startReads(now time.Time) {
 	}
 }
 
-// wantsMore reports whether the mode needs another batch, and the memory has room for it.
+// wantsMore reports whether the mode needs another batch, and there is memory and capacity for it.
 func (r *runner) wantsMore() bool {
-	return !r.memory.full() && (!r.letters.blocks() && r.mode.wantsMore() || r.mode.mustRead()) && r.hasRoom()
+	return !r.memory.full() && (!r.letters.blocks() && r.mode.wantsMore() || r.mode.mustRead()) && r.hasCapacity()
 }
 
-// readMore reads the next batch if there is room for it.
+// readMore reads the next batch if it is wanted and the window allows it.
 func (r *runner) readMore(now time.Time) {
 	if !r.reader.ready(now) || !r.wantsMore() || r.windowFull() {
 		return
@@ -73,7 +73,7 @@ func (r *runner) onRead() {
 	if !ok || r.stop.stopping {
 		return
 	}
-	last := lastStretch(c.Deliveries)
+	last := lastRangeStart(c.Deliveries)
 	if r.cfg.Emitter.Kind == spec.KindPlugin { // each event may get an outcome of its own
 		last = c.Last
 	}
@@ -113,9 +113,9 @@ func (r *runner) tryDelay(b *Batch) bool {
 }
 
 // nextDelay returns the time until the next delayed event can be admitted. ok is false if time alone does not help. The
-// first ownRoom events need no room, because the delays may have taken all of it.
+// first ownCapacity events need no capacity, because the delays may have taken all of it.
 func (r *runner) nextDelay() (wait time.Duration, ok bool) {
-	if r.delays.len() == 0 || r.stop.stopping || !r.mode.wantsMore() || r.waiting >= ownRoom && !r.hasRoom() {
+	if r.delays.len() == 0 || r.stop.stopping || !r.mode.wantsMore() || r.waiting >= ownCapacity && !r.hasCapacity() {
 		return 0, false
 	}
 	next := r.delays.next()
@@ -134,11 +134,11 @@ func (r *runner) admitDelayed() {
 		if r.trySpill(&b) {
 			continue
 		}
-		bs := r.track(&b, b.Deliveries)
-		bs.due = time.Now().Add(wait)
-		r.mode.enter(bs, Prior{})
-		r.memory.unload(bs)
-		bs.bytes = d.bytes
+		batch := r.track(&b, b.Deliveries)
+		batch.due = time.Now().Add(wait)
+		r.mode.enter(batch, Prior{})
+		r.memory.unload(batch)
+		batch.bytes = d.bytes
 	}
 }
 
@@ -146,13 +146,13 @@ func (r *runner) admitDelayed() {
 func (r *runner) admit(b Batch) {
 	good, unsendable := split(b.Deliveries)
 	for _, alike := range byReason(unsendable) {
-		bs := r.track(&b, alike)
+		batch := r.track(&b, alike)
 		reason := cmp.Or(oneLine(alike[0].Reason), delivery.ReasonNeverSent)
 		if alike[0].Foreign {
-			r.resolve(bs, delivery.Filtered, Outcome{At: r.cfg.Now(), Reason: reason})
+			r.resolve(batch, delivery.Filtered, Outcome{At: r.cfg.Now(), Reason: reason})
 			continue
 		}
-		r.letters.add(bs, delivery.Poison, delivery.ClassPoison, reason, bs.newOutcome(r.cfg.Now()))
+		r.letters.add(batch, delivery.Poison, delivery.ClassPoison, reason, batch.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return
@@ -161,58 +161,58 @@ func (r *runner) admit(b Batch) {
 }
 
 func (r *runner) track(b *Batch, deliveries []Delivery) *trackedBatch {
-	bs := &trackedBatch{
+	batch := &trackedBatch{
 		id: b.ID, first: b.First, last: b.Last, seed: Seed(r.cfg.EmitterRef, b.First),
 		key: commonKey(r.cfg.Order, deliveries), accepted: deliveries[0].Accepted,
 	}
-	r.memory.load(bs, deliveries)
+	r.memory.load(batch, deliveries)
 	r.waiting++
 	all := r.admitted.all()
-	if n := len(all); n > 0 && all[n-1].first > bs.first { // it comes from the spill
-		r.admitted.insert(sort.Search(n, func(i int) bool { return all[i].first > bs.first }), bs)
-		return bs
+	if n := len(all); n > 0 && all[n-1].first > batch.first { // it comes from the spill
+		r.admitted.insert(sort.Search(n, func(i int) bool { return all[i].first > batch.first }), batch)
+		return batch
 	}
-	r.admitted.push(bs)
-	return bs
+	r.admitted.push(batch)
+	return batch
 }
 
-// finish removes bs from the window after its final outcome is committed.
-func (r *runner) finish(bs *trackedBatch) {
+// finish removes the batch from the window after its final outcome is committed.
+func (r *runner) finish(batch *trackedBatch) {
 	r.waiting--
-	bs.answer(ReplayDelivered, "")
-	r.mode.forget(bs)
-	bs.phase = phaseFinished
-	r.memory.unload(bs)
-	r.memory.forget(bs)
-	r.leaveLanes(bs)
+	batch.respond(ReplayDelivered, "")
+	r.mode.forget(batch)
+	batch.phase = phaseFinished
+	r.memory.unload(batch)
+	r.memory.forget(batch)
+	r.leaveLanes(batch)
 	for r.admitted.len() > 0 && r.admitted.front().phase == phaseFinished {
 		r.admitted.pop()
 	}
 	if r.admitted.len() > r.waiting+r.waiting/4+1024 { // finished ones pile up behind one that waits
-		r.admitted.deleteFunc(func(bs *trackedBatch) bool { return bs.phase == phaseFinished })
+		r.admitted.deleteFunc(func(batch *trackedBatch) bool { return batch.phase == phaseFinished })
 	}
 }
 
-func (r *runner) leaveLanes(bs *trackedBatch) {
-	if bs.keys == nil {
+func (r *runner) leaveLanes(batch *trackedBatch) {
+	if batch.keys == nil {
 		return
 	}
 	now := time.Now()
-	delete(r.stuck, bs)
-	for _, free := range r.lanes.leave(bs) {
+	delete(r.stuck, batch)
+	for _, free := range r.lanes.leave(batch) {
 		r.mode.unblock(free, now)
 	}
 }
 
-// exceedsMemory reports whether bs needs a reload that does not fit in memory now. Any size fits if nothing
+// exceedsMemory reports whether the batch needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume. Retries leave a quarter of the memory to new events.
-func (r *runner) exceedsMemory(bs *trackedBatch) bool {
-	need := bs.bytes
+func (r *runner) exceedsMemory(batch *trackedBatch) bool {
+	need := batch.bytes
 	others := r.slots.used + r.letters.unwritten()
-	if bs.attempts > 0 && r.slots.retries > 0 {
+	if batch.attempts > 0 && r.slots.retries > 0 {
 		need += r.memory.limit / 4
 	}
-	return bs.deliveries == nil && others > 0 && !r.memory.fits(need)
+	return batch.deliveries == nil && others > 0 && !r.memory.fits(need)
 }
 
-func (r *runner) shed(bs *trackedBatch) { r.memory.shed(bs) }
+func (r *runner) shed(batch *trackedBatch) { r.memory.shed(batch) }

@@ -49,7 +49,7 @@ func TestAnEmitterReadsAheadOnlyAsFarAsItCanUse(t *testing.T) {
 		"little memory":             {func(r *runner) { r.memory.limit = 10_000 }, 10, 10},
 		"a small window":            {func(r *runner) { r.cfg.Window = func() uint64 { return 5 } }, 5, 5},
 		"few may wait":              {func(r *runner) { r.cfg.MaxWaiting = 7 }, 7, 7},
-		"a volume that fails":       {func(r *runner) { r.letters.held = true }, 0, 0},
+		"a volume that fails":       {func(r *runner) { r.letters.blocked = true }, 0, 0},
 		"a volume that lags":        {func(r *runner) { r.letters.queued = make([]unwrittenLetter, 64) }, 0, 0},
 		"a stop":                    {func(r *runner) { r.stop.stopping = true }, 0, 0},
 		"one lane":                  {total, totalAhead, totalAhead},
@@ -145,7 +145,7 @@ func TestABatchThatIsDiscardedDuringItsAttemptLeavesNothingBehind(t *testing.T) 
 func TestAnOperatorCanRetryTheRestOfABatchWhosePoisonIsNotCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), config()
-		cfg.Order, w.control, w.propose = spec.OrderTotal, NewControl(), func([]Outcome) error { return errRefused }
+		cfg.Order, w.control, w.propose = spec.OrderTotal, NewControl(), func([]Outcome) error { return errRejected }
 		w.deliver = func(context.Context, *Batch) Result { return Result{Class: delivery.ClassTransient, Reason: "busy"} }
 		w.add(2)
 		w.batches[0].Deliveries[1].Poison = true

@@ -63,7 +63,7 @@ func TestAtMostOnceFailureIsLostNeverADeadLetter(t *testing.T) {
 	}
 }
 
-func TestAtMostOnceAttemptWithoutAnOutcomeIsLostAndNotRepeated(t *testing.T) {
+func TestAtMostOnceAttemptWithoutAnOutcomeIsLostAndNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.add(1)
@@ -132,7 +132,7 @@ func TestAtMostOnceIsNeverSentTwiceThroughCrashes(t *testing.T) {
 	})
 }
 
-// A channel may become at-most-once after an attempt has failed. Another attempt would then be a repeat.
+// A channel may become at-most-once after an attempt has failed. Another attempt would then be a duplicate.
 func TestEventTriedBeforeASwitchToAtMostOnceIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)

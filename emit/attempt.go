@@ -9,7 +9,7 @@ import (
 
 // attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
 type attemptDone struct {
-	bs         *trackedBatch
+	batch      *trackedBatch
 	deliveries []Delivery
 	join       *join        // nil for a single batch
 	payloads   [][]Delivery // instead of deliveries, of the members of a join
@@ -25,195 +25,195 @@ func (p *push) startAttempts(now time.Time) {
 	p.startRequested(now)
 	p.giveUpSpent(now)
 	for p.run.mayStart() {
-		bs, askAgain := p.chooser.next(now)
+		batch, askAgain := p.chooser.next(now)
 		p.wakeAt = earliest(p.wakeAt, askAgain)
-		if bs == nil {
+		if batch == nil {
 			return
 		}
-		if j := p.joinTo(bs); j != nil {
+		if j := p.joinTo(batch); j != nil {
 			p.launchJoin(j)
 			continue
 		}
-		if p.cfg.atMostOnce() && !bs.pushed.announced {
+		if p.cfg.atMostOnce() && !batch.pushed.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
-			p.run.outbox.note(bs, delivery.Attempted, bs.newOutcome(p.cfg.Now()))
+			p.run.outbox.note(batch, delivery.Attempted, batch.newOutcome(p.cfg.Now()))
 			continue
 		}
-		p.launch(bs, "")
+		p.launch(batch, "")
 	}
 }
 
-// launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
-// a slot, and a permit to be sent. The goroutine reads only the fields of bs that cannot change until it reports.
-func (p *push) launch(bs *trackedBatch, cause string) {
-	deliveries := bs.deliveries
-	prior := Prior{Attempts: bs.attempts}
-	p.run.memory.reserve(bs)
+// launch loads the payload of the batch in a new goroutine, and sends it unless there is a cause to give up. The batch
+// must hold a slot, and a permit to be sent. The goroutine reads only fields that cannot change until it reports.
+func (p *push) launch(batch *trackedBatch, cause string) {
+	deliveries := batch.deliveries
+	prior := Prior{Attempts: batch.attempts}
+	p.run.memory.reserve(batch)
 	p.run.background(func() func() {
-		d := attemptDone{bs: bs, deliveries: deliveries, cause: cause}
+		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause}
 		if d.deliveries == nil {
-			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, bs.first)
+			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, batch.first)
 		}
 		if d.err == nil && !d.gone && cause == "" {
-			d.sent = bs.pushed.permit.Send(p.run.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries, Prior: prior})
+			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{ID: batch.id, First: batch.first, Last: batch.last, Deliveries: d.deliveries, Prior: prior})
 		}
 		return func() { p.onAttempt(d) }
 	})
 }
 
-// onAttempt frees the slot and acts on the result. The permit ends here and not in the goroutine, so that no
-// attempt can take the slot before a rate-limited key is held.
+// onAttempt frees the slot and handles the result. The permit ends here and not in the goroutine, so that no
+// attempt can take the slot before the key of a rate-limited batch is throttled.
 func (p *push) onAttempt(d attemptDone) {
-	bs := d.bs
+	batch := d.batch
 	now := time.Now()
-	p.run.memory.unreserve(bs)
+	p.run.memory.unreserve(batch)
 	if d.cause == "" {
-		bs.pushed.permit.End(now, d.sent)
-		if bs.operator != nil {
+		batch.pushed.permit.End(now, d.sent)
+		if batch.operator != nil {
 			p.onRequested(&d)
 		}
 	}
-	if d.sent.Fate == target.Answered {
-		p.chooser.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
+	if d.sent.Fate == target.Responded {
+		p.chooser.learn(batch, !d.sent.OK && !target.Rejected(d.sent.Class))
 	}
-	p.run.slots.release(bs)
+	p.run.slots.release(batch)
 	if d.sent.OK || d.sent.Failures != nil {
 		p.joinLimit = min(2*p.joinLimit, max(1, p.cfg.Emitter.Batch.Events))
 	}
-	if d.sent.OK && bs.attempts > 0 {
+	if d.sent.OK && batch.attempts > 0 {
 		p.hurryRest(now)
 	}
 	switch {
 	case d.join != nil:
 		p.onJoin(d.join, &d, now)
 	case d.gone:
-		p.run.finish(bs)
+		p.run.finish(batch)
 	case d.err != nil || d.sent.Fate == target.NotMade:
-		bs.due = now.Add(time.Second)
-		p.putBack(bs, now)
+		batch.due = now.Add(time.Second)
+		p.putBack(batch, now)
 	case d.cause != "":
-		p.run.memory.load(bs, d.deliveries)
-		p.onBacklog(bs, d.cause)
+		p.run.memory.load(batch, d.deliveries)
+		p.onBacklog(batch, d.cause)
 	case d.sent.Fate == target.Withheld:
 		if p.run.deps.Lease.Valid() { // the epoch has ended, so nothing else keeps the loop from spinning
-			bs.due = now.Add(leasePoll)
+			batch.due = now.Add(leasePoll)
 		}
-		p.putBack(bs, now)
+		p.putBack(batch, now)
 	default:
-		p.run.memory.load(bs, d.deliveries)
-		p.onSent(bs, &d.sent, now)
+		p.run.memory.load(batch, d.deliveries)
+		p.onSent(batch, &d.sent, now)
 	}
 }
 
-// putBack returns bs to the schedule, because it was neither sent nor given up.
-func (p *push) putBack(bs *trackedBatch, now time.Time) {
-	if bs.phase == phaseGivingUp {
-		bs.phase = phaseWaiting
+// putBack returns the batch to the schedule, because it was neither sent nor given up.
+func (p *push) putBack(batch *trackedBatch, now time.Time) {
+	if batch.phase == phaseGivingUp {
+		batch.phase = phaseWaiting
 		p.givingUp--
 	}
-	p.schedule.add(bs, now)
+	p.schedule.add(batch, now)
 }
 
-// onSent acts on an attempt that may have reached the destination.
-func (p *push) onSent(bs *trackedBatch, sent *target.Sent, now time.Time) {
+// onSent handles an attempt that may have reached the destination.
+func (p *push) onSent(batch *trackedBatch, sent *target.Sent, now time.Time) {
 	switch cutOff := sent.Fate == target.CutOff; {
 	case sent.OK:
-		p.onDelivered(bs)
+		p.onDelivered(batch)
 	case cutOff && !p.cfg.atMostOnce():
 		// This does not count as an attempt. The delivery stays pending for the next Run.
-		p.schedule.add(bs, now)
+		p.schedule.add(batch, now)
 	case sent.Failures != nil:
-		p.divide(bs, sent.Result)
+		p.divide(batch, sent.Result)
 	case cutOff:
-		p.onFailed(bs, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
+		p.onFailed(batch, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
 	default:
-		p.onFailed(bs, sent.Result)
+		p.onFailed(batch, sent.Result)
 	}
 }
 
-func (p *push) onDelivered(bs *trackedBatch) {
-	bs.attempts++
-	bs.unreported++
+func (p *push) onDelivered(batch *trackedBatch) {
+	batch.attempts++
+	batch.unreported++
 	p.failures.succeeded()
-	out := bs.newOutcome(p.cfg.Now())
-	p.run.resolve(bs, delivery.Delivered, out)
-	p.run.leaveLanes(bs)
+	out := batch.newOutcome(p.cfg.Now())
+	p.run.resolve(batch, delivery.Delivered, out)
+	p.run.leaveLanes(batch)
 }
 
 const causePoison = "the event cannot be encoded for this destination"
 
-func (p *push) onFailed(bs *trackedBatch, res Result) {
+func (p *push) onFailed(batch *trackedBatch, res Result) {
 	res.Reason = oneLine(res.Reason)
 	p.failures.failed(&res)
 
-	bs.attempts++
-	bs.unreported++
-	bs.pushed.failedHere = true
+	batch.attempts++
+	batch.unreported++
+	batch.pushed.failedHere = true
 	p.anyFailed = true
-	out := bs.newOutcome(p.cfg.Now())
+	out := batch.newOutcome(p.cfg.Now())
 	out.Class = res.Class
 	out.Status = res.Status
 	out.Reason = res.Reason
-	bs.lastFailed = out.At
-	if bs.firstFailed.IsZero() {
-		bs.firstFailed = out.At
+	batch.lastFailed = out.At
+	if batch.firstFailed.IsZero() {
+		batch.firstFailed = out.At
 	}
-	p.run.memory.remember(bs, out, res.Body)
-	p.noteAnswer(bs, time.Now(), res.Status, res.RetryAfter)
+	p.run.memory.remember(batch, out, res.Body)
+	p.noteResponse(batch, time.Now(), res.Status, res.RetryAfter)
 
 	if p.cfg.atMostOnce() {
-		p.run.resolve(bs, delivery.Lost, out)
+		p.run.resolve(batch, delivery.Lost, out)
 		return
 	}
-	if p.cfg.Resolved != nil && p.cfg.Resolved(bs.first, bs.last) { // by a discard, or by a late outcome of the previous Run
-		bs.answer(ReplayResolved, "")
-		p.run.finish(bs)
+	if p.cfg.Resolved != nil && p.cfg.Resolved(batch.first, batch.last) { // by a discard, or by a late outcome of the previous Run
+		batch.respond(ReplayResolved, "")
+		p.run.finish(batch)
 		return
 	}
 	if res.Class == delivery.ClassPoison {
-		p.run.letters.add(bs, delivery.Poison, res.Class, causePoison, out)
+		p.run.letters.add(batch, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
-	cause := p.spent(bs, res.Class)
-	if cause == "" || p.run.parks(bs) {
+	cause := p.spent(batch, res.Class)
+	if cause == "" || p.run.parks(batch) {
 		out.RetryAfter = res.RetryAfter
-		p.retryLater(bs, out)
+		p.retryLater(batch, out)
 		return
 	}
-	p.run.letters.add(bs, delivery.Dead, res.Class, cause, out)
+	p.run.letters.add(batch, delivery.Dead, res.Class, cause, out)
 }
 
-// spent returns the reason to give up on bs, or "" to keep retrying. It requires a failure in this Run:
+// spent returns the reason to give up on the batch, or "" to keep retrying. It requires a failure in this Run:
 // failures under earlier owners are not enough.
-func (p *push) spent(bs *trackedBatch, class delivery.Class) string {
-	if !bs.pushed.failedHere {
+func (p *push) spent(batch *trackedBatch, class delivery.Class) string {
+	if !batch.pushed.failedHere {
 		return ""
 	}
-	return Spent(p.cfg.Emitter.Retry, bs.tried(class))
+	return Spent(p.cfg.Emitter.Retry, batch.tried(class))
 }
 
 // retryLater reports the failed attempt, and sets the time of the next one.
-func (p *push) retryLater(bs *trackedBatch, out Outcome) {
-	next := p.plan(bs, out.Class, out.RetryAfter)
-	if p.run.stuck[bs] != notStuck {
-		out.Head = bs.deliveries[0].Position
+func (p *push) retryLater(batch *trackedBatch, out Outcome) {
+	next := p.plan(batch, out.Class, out.RetryAfter)
+	if p.run.stuck[batch] != notStuck {
+		out.Head = batch.deliveries[0].Position
 		out.Parked = next.Parked
 	}
-	p.run.outbox.note(bs, delivery.Failed, out)
+	p.run.outbox.note(batch, delivery.Failed, out)
 	now := time.Now()
-	bs.due = now.Add(next.At.Sub(bs.lastFailed))
-	p.schedule.add(bs, now)
-	p.run.memory.shed(bs)
+	batch.due = now.Add(next.At.Sub(batch.lastFailed))
+	p.schedule.add(batch, now)
+	p.run.memory.shed(batch)
 }
 
-// plan returns the next attempt at bs, which has failed and is in its lanes, and notes whether bs is stuck.
-func (p *push) plan(bs *trackedBatch, class delivery.Class, asked time.Duration) NextAttempt {
-	next := Next(p.cfg.Emitter.Retry, bs.seed, bs.tried(class), p.run.parks(bs), asked)
+// plan returns the next attempt at the batch, which has failed and is in its lanes, and notes whether it is stuck.
+func (p *push) plan(batch *trackedBatch, class delivery.Class, asked time.Duration) NextAttempt {
+	next := Next(p.cfg.Emitter.Retry, batch.seed, batch.tried(class), p.run.parks(batch), asked)
 	switch {
 	case next.Parked:
-		p.run.stuck[bs] = stuckParked
-	case bs.keys != nil:
-		p.run.stuck[bs] = stuckRetrying
+		p.run.stuck[batch] = stuckParked
+	case batch.keys != nil:
+		p.run.stuck[batch] = stuckRetrying
 	}
 	return next
 }

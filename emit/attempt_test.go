@@ -61,7 +61,7 @@ func TestAnEmitterWithoutAConcurrencyMakesSixteenAttemptsAtATime(t *testing.T) {
 	})
 }
 
-func TestOnlyFailuresThatAreNoRefusalsMakeAnEmitterLookPastTheOldestEvents(t *testing.T) {
+func TestOnlyFailuresThatAreNoRejectionsMakeAnEmitterLookPastTheOldestEvents(t *testing.T) {
 	for class, want := range map[delivery.Class]uint64{delivery.ClassTransient: 20, delivery.ClassPermanent: burstFailures + 1} {
 		synctest.Test(t, func(t *testing.T) {
 			w, cfg := newHarness(t), config()
@@ -77,18 +77,18 @@ func TestOnlyFailuresThatAreNoRefusalsMakeAnEmitterLookPastTheOldestEvents(t *te
 func TestTheDeadLetterOfOneEventOfABatchHasEveryAttemptAtTheBatch(t *testing.T) {
 	for earlier := range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			w, refusal := newHarness(t), sink.Failure{Class: delivery.ClassPermanent, Reason: "no", Body: foreign.Stored([]byte("words"))}
+			w, rejection := newHarness(t), sink.Failure{Class: delivery.ClassPermanent, Reason: "no", Body: foreign.Stored([]byte("words"))}
 			w.add(2)
 			w.deliver = func(_ context.Context, b *Batch) Result {
 				if int(b.Prior.Attempts) < earlier {
 					return transient()
 				}
-				return Result{Class: refusal.Class, Failures: map[uint64]sink.Failure{2: refusal}}
+				return Result{Class: rejection.Class, Failures: map[uint64]sink.Failure{2: rejection}}
 			}
 			w.runAndStop(config(), 2*time.Second)
 			l, at := w.letters[0], w.began.Add(w.sends[earlier].at)
 			require.Equal(t, []any{uint32(earlier + 1), w.began, at}, []any{l.Attempts, l.FirstFailed, l.LastFailed})
-			require.Equal(t, []delivery.Attempt{{At: at, Class: refusal.Class, Reason: "no", Body: refusal.Body}}, l.History[earlier:])
+			require.Equal(t, []delivery.Attempt{{At: at, Class: rejection.Class, Reason: "no", Body: rejection.Body}}, l.History[earlier:])
 			for _, o := range w.outcomes {
 				require.EqualValues(t, 1, o.Attempts, o.Kind)
 			}
@@ -98,7 +98,7 @@ func TestTheDeadLetterOfOneEventOfABatchHasEveryAttemptAtTheBatch(t *testing.T) 
 
 func TestAnOperatorsRetryThatFailsAfterADiscardIsNotReportedAsDelivered(t *testing.T) {
 	withStuckKey(t, func(t *testing.T, w *harness, stop func() error) {
-		w.answerWith(func(context.Context, *Batch) Result {
+		w.respondWith(func(context.Context, *Batch) Result {
 			w.set(func() { w.resolved[1] = delivery.Dead })
 			return transient()
 		})
@@ -109,7 +109,7 @@ func TestAnOperatorsRetryThatFailsAfterADiscardIsNotReportedAsDelivered(t *testi
 	})
 }
 
-func TestTheEventsOfAHeldKeyLeaveMemoryToOtherKeysAndDoNotDelayThem(t *testing.T) {
+func TestTheEventsOfAThrottledKeyLeaveMemoryToOtherKeysAndDoNotDelayThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), config()
 		cfg.Emitter.Concurrency, cfg.MemoryBytes, w.control = 1, 10_000, NewControl()
@@ -140,14 +140,14 @@ func TestAStopBeforeAnAnnouncementEndsAtOnceAndFreesTheSlotOfTheDestination(t *t
 	})
 }
 
-func TestPoisonThatTheVolumeRefusesHoldsTheEmitterVisiblyAndIsNoFailedAttempt(t *testing.T) {
+func TestPoisonThatTheVolumeRejectsBlocksTheEmitterVisiblyAndIsNoFailedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.add(1)
-		w.batches[0].Deliveries[0].Poison, w.control, w.write = true, NewControl(), func() error { return errRefused }
+		w.batches[0].Deliveries[0].Poison, w.control, w.write = true, NewControl(), func() error { return errRejected }
 		stop := w.start(config())
 		synctest.Wait()
-		w.look(func(r *runner) { assert.EqualValues(t, 1, testutil.ToFloat64(r.meter.m.held)) })
+		w.look(func(r *runner) { assert.EqualValues(t, 1, testutil.ToFloat64(r.meter.m.blocked)) })
 		noError(t, stop)
 		require.Empty(t, w.events())
 	})

@@ -93,7 +93,7 @@ func TestABacklogOfADestinationThatWorksIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestABacklogThatTheVolumeRefusesIsDeliveredAfterTheOutage(t *testing.T) {
+func TestABacklogThatTheVolumeRejectsIsDeliveredAfterTheOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, back := newHarness(t), time.Now().Add(time.Minute)
 		w.write = func() error { return errors.New("full") }

@@ -30,21 +30,21 @@ func defaultWebhook(order spec.Order) Config {
 	return cfg
 }
 
-// gateway is a destination that decides on arrival and answers after a delay. The harness's mutex guards it.
+// gateway is a destination that decides on arrival and responds after a delay. The harness's mutex guards it.
 type gateway struct {
 	accepted []send
-	refused  int
+	rejected int
 }
 
-func (w *harness) gateway(delay time.Duration, refusal Result, admits func(Delivery) bool) *gateway {
+func (w *harness) gateway(delay time.Duration, rejection Result, admits func(Delivery) bool) *gateway {
 	g := new(gateway)
 	w.deliver = func(_ context.Context, c *Batch) Result {
 		defer time.Sleep(delay)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if !admits(c.Deliveries[0]) {
-			g.refused++
-			return refusal
+			g.rejected++
+			return rejection
 		}
 		g.accepted = append(g.accepted, send{seqs: []uint64{c.First}, at: time.Since(w.began)})
 		return Result{OK: true, Status: 200}
@@ -140,7 +140,7 @@ var limiters = map[string]func() func() bool{
 	},
 }
 
-func TestEmitterUsesADestinationsRateLimitWithFewRefusals(t *testing.T) {
+func TestEmitterUsesADestinationsRateLimitWithFew429s(t *testing.T) {
 	systems.Only(t)
 	const events = 18_000 // six minutes, including the search for the limit
 	for name, limiter := range limiters {
@@ -160,10 +160,10 @@ func TestEmitterUsesADestinationsRateLimitWithFewRefusals(t *testing.T) {
 					}
 					g := w.gateway(c.delay, tooMany(c.retryAfter), func(Delivery) bool { return allow() })
 					w.runUntil(defaultWebhook(spec.OrderKey), g, events)
-					used, refused := events/g.lastAt().Seconds()/50, float64(g.refused)/float64(events+g.refused)
-					t.Logf("%.1f %% of the limit used, %.2f %% of the answers were 429", 100*used, 100*refused)
+					used, rejected := events/g.lastAt().Seconds()/50, float64(g.rejected)/float64(events+g.rejected)
+					t.Logf("%.1f %% of the limit used, %.2f %% of the responses were 429", 100*used, 100*rejected)
 					require.Greater(t, used, 0.95)
-					require.Less(t, refused, 0.02)
+					require.Less(t, rejected, 0.02)
 				})
 			})
 		}
@@ -191,7 +191,7 @@ func TestOthersPassTheBurstOfALimitedTenantWithoutKeys(t *testing.T) {
 		g := w.gateway(10*time.Millisecond, tooMany(5*time.Second), func(d Delivery) bool { return d.Seq > 1000 })
 		w.runUntil(defaultWebhook(spec.OrderNone), g, 100)
 		require.Less(t, g.lastAt(), 3*time.Second)
-		require.Less(t, g.refused, 100)
+		require.Less(t, g.rejected, 100)
 	})
 }
 
@@ -203,7 +203,7 @@ func TestADestinationThatLimitsEverythingIsOnlyProbed(t *testing.T) {
 		}
 		g := w.gateway(10*time.Millisecond, tooMany(40*time.Second), func(Delivery) bool { return time.Since(w.began) > 5*time.Minute })
 		w.runUntil(defaultWebhook(spec.OrderNone), g, 500)
-		require.Less(t, g.refused, 100)
+		require.Less(t, g.rejected, 100)
 		require.Less(t, g.lastAt(), 6*time.Minute)
 	})
 }
@@ -216,12 +216,12 @@ func TestPacingEndsWhenTheRateLimitEnds(t *testing.T) {
 		}
 		g := w.gateway(10*time.Millisecond, tooMany(time.Second), func(Delivery) bool { return time.Since(w.began) > 30*time.Second || limiter.Allow() })
 		w.runUntil(defaultWebhook(spec.OrderNone), g, 3000)
-		require.Less(t, g.refused, 60)
+		require.Less(t, g.rejected, 60)
 		require.Less(t, g.lastAt(), 2*time.Minute)
 	})
 }
 
-// Near a known limit a few refusals lower the rate. Those of one tenant must not keep it low.
+// Near a known limit a few 429s lower the rate. Those of one tenant must not keep it low.
 func TestPacingEndsEvenIfOneTenantStaysLimited(t *testing.T) {
 	systems.Only(t)
 	for _, share := range []float64{0.01, 0.03, 0.05, 0.1} {
@@ -253,7 +253,7 @@ func TestRateSpacesTheRequests(t *testing.T) {
 		allow := limiters["small token bucket"]()
 		g := w.gateway(100*time.Millisecond, tooMany(0), func(Delivery) bool { return allow() })
 		w.runUntil(cfg, g, 250)
-		require.Zero(t, g.refused)
+		require.Zero(t, g.rejected)
 		require.InDelta(t, 5, g.lastAt().Seconds(), 0.05)
 	})
 }
@@ -279,7 +279,7 @@ func TestR10RetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
 
 func TestR10AScheduledReplayWaitsForAHeldKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(8) // letters 4 and 8 have the key 1
+		w, g := newHarness(t), newMemoryLetters(8) // letters 4 and 8 have the key 1
 		w.control = NewControl()
 		w.gateway(0, tooMany(40*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
 		w.add(1, 1)
@@ -294,7 +294,7 @@ func TestR10AScheduledReplayWaitsForAHeldKey(t *testing.T) {
 	})
 }
 
-func TestTheBacklogOfAHeldKeyDoesNotStarveTheOthers(t *testing.T) {
+func TestTheBacklogOfAThrottledKeyDoesNotStarveTheOthers(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {
 			w, cfg, limited := newHarness(t), defaultWebhook(order), true
@@ -306,7 +306,7 @@ func TestTheBacklogOfAHeldKeyDoesNotStarveTheOthers(t *testing.T) {
 			stop := w.start(cfg)
 			w.await(g, 1500)
 			require.Less(t, time.Since(w.began), 2*time.Second)
-			w.add(2, 2, 3) // a batch with the held key and another one
+			w.add(2, 2, 3) // a batch with the throttled key and another one
 			time.Sleep(time.Minute)
 			w.set(func() { limited = false })
 			w.await(g, 2001)
@@ -339,9 +339,9 @@ func TestTheDefaultsCoverAnOutageOfThreeDays(t *testing.T) {
 			}
 			w.await(g, events)
 			noError(t, stop)
-			t.Logf("order %s: %d probes, %d events delivered %s after the return", order, g.refused, events, g.lastAt()-outage)
+			t.Logf("order %s: %d probes, %d events delivered %s after the return", order, g.rejected, events, g.lastAt()-outage)
 			require.Empty(t, w.letters)
-			require.Less(t, float64(g.refused)/outage.Minutes(), 2.1, "probes per minute")
+			require.Less(t, float64(g.rejected)/outage.Minutes(), 2.1, "probes per minute")
 			require.Less(t, g.lastAt()-outage, 7*time.Minute)
 			require.GreaterOrEqual(t, g.accepted[15].at-g.accepted[0].at, 60*time.Millisecond, "the load rises in steps")
 			if order == spec.OrderKey {
@@ -353,7 +353,7 @@ func TestTheDefaultsCoverAnOutageOfThreeDays(t *testing.T) {
 
 func TestScheduledReplaysCountOnlyWhileTheDestinationWorks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, letters := newHarness(t), newGraveyard(8)
+		w, letters := newHarness(t), newMemoryLetters(8)
 		g := w.gateway(0, transient(), func(d Delivery) bool { return time.Since(w.began) > 3*time.Hour && d.Seq != 8 })
 		r := replayer(t, w, letters, func(c *ReplayConfig) { c.Order = spec.OrderKey })
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour)

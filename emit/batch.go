@@ -69,23 +69,23 @@ type pushRecord struct {
 	alone      bool // it has led a join that failed
 	announced  bool // at-most-once: the log has the announcement of the only attempt
 
-	origin origin        // of its first attempt
-	permit target.Permit // of its latest attempt
-	early  *target.Sent  // its answer from a join, until the earlier batches have left its lanes
-	partOf *division     // nil for a whole batch
+	origin     origin        // of its first attempt
+	permit     target.Permit // of its latest attempt
+	joinResult *target.Sent  // its response from a join, until the earlier batches have left its lanes
+	partOf     *division     // nil for a whole batch
 }
 
-func (bs *trackedBatch) tried(class delivery.Class) Tried {
-	return Tried{Attempts: bs.attempts, FirstFailed: bs.firstFailed, LastFailed: bs.lastFailed, Class: class, Paused: bs.paused}
+func (batch *trackedBatch) tried(class delivery.Class) Tried {
+	return Tried{Attempts: batch.attempts, FirstFailed: batch.firstFailed, LastFailed: batch.lastFailed, Class: class, Paused: batch.paused}
 }
 
-// stretch is a contiguous range of sequence numbers, with its deliveries.
-type stretch struct {
+// contiguousRange is a range of sequence numbers without a gap, with its deliveries.
+type contiguousRange struct {
 	first, last uint64
 	deliveries  []Delivery
 }
 
-func (s stretch) positions() []event.Position {
+func (s contiguousRange) positions() []event.Position {
 	out := make([]event.Position, len(s.deliveries))
 	for i := range s.deliveries {
 		out[i] = s.deliveries[i].Position
@@ -93,22 +93,22 @@ func (s stretch) positions() []event.Position {
 	return out
 }
 
-// stretches splits deliveries where a sequence number is missing.
-func stretches(deliveries []Delivery) []stretch {
-	var out []stretch
+// contiguousRanges splits deliveries where a sequence number is missing.
+func contiguousRanges(deliveries []Delivery) []contiguousRange {
+	var out []contiguousRange
 	from := 0
 	for i := range deliveries {
 		if last := deliveries[i].Seq; i+1 == len(deliveries) || deliveries[i+1].Seq != last+1 {
-			out = append(out, stretch{first: deliveries[from].Seq, last: last, deliveries: deliveries[from : i+1]})
+			out = append(out, contiguousRange{first: deliveries[from].Seq, last: last, deliveries: deliveries[from : i+1]})
 			from = i + 1
 		}
 	}
 	return out
 }
 
-// lastStretch returns the highest sequence number at which an outcome for these deliveries can start. That is
+// lastRangeStart returns the highest sequence number at which an outcome for these deliveries can start. That is
 // the start of the last contiguous range that is either free of poison, or all poison for one reason.
-func lastStretch(deliveries []Delivery) uint64 {
+func lastRangeStart(deliveries []Delivery) uint64 {
 	i := len(deliveries) - 1
 	for i > 0 && deliveries[i-1].Seq+1 == deliveries[i].Seq && deliveries[i-1].Poison == deliveries[i].Poison &&
 		deliveries[i-1].Reason == deliveries[i].Reason {
@@ -117,7 +117,7 @@ func lastStretch(deliveries []Delivery) uint64 {
 	return deliveries[i].Seq
 }
 
-// detach returns a copy of the deliveries that does not keep the rest of their batch alive (F14).
+// detach returns a copy of the deliveries that does not keep the rest of their batch alive.
 func detach(deliveries []Delivery) []Delivery {
 	deliveries = slices.Clone(deliveries)
 	for i := range deliveries {

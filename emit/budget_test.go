@@ -56,8 +56,8 @@ func TestAFailedReplayCountsOnlyWithEvidenceAgainstItsBatch(t *testing.T) {
 		"a rate limit":            {target.Scheduled, limited, 0, 0, false},
 		"a recent success":        {target.Scheduled, transient(), 0, time.Minute - 1, true},
 		"an old success":          {target.Scheduled, transient(), 0, time.Minute, false},
-		"a straggler":             {target.Job, transient(), stragglers, stragglers, false},
-		"a later success":         {target.Job, transient(), stragglers + 1, stragglers + 1, true},
+		"a late response":         {target.Job, transient(), lateResponses, lateResponses, false},
+		"a later success":         {target.Job, transient(), lateResponses + 1, lateResponses + 1, true},
 		"a 500 that asks to wait": {target.Job, asked, 0, errorWait, false},
 		"an outage within a ttl":  {target.Job, transient(), 0, 2*outageWait - 1, false},
 		"an outage of a ttl":      {target.Job, transient(), 0, 2 * outageWait, true},
@@ -69,7 +69,7 @@ func TestAFailedReplayCountsOnlyWithEvidenceAgainstItsBatch(t *testing.T) {
 			b.scan = time.Minute
 			time.Sleep(c.worked)
 			tell(b.deps.Target, Result{OK: true})
-			require.Equal(t, c.counts, b.blames(c.res, w.began.Add(c.now)), name)
+			require.Equal(t, c.counts, b.countsFailure(c.res, w.began.Add(c.now)), name)
 		})
 	}
 }
@@ -84,14 +84,14 @@ func TestAnOperatorsRetryNeitherOvertakesNorDoublesAnAttempt(t *testing.T) {
 			w.batches[i].Prior = Prior{Attempts: 1, FirstFailed: w.began, LastFailed: w.began}
 			r.admit(w.batches[i])
 		}
-		answer := make(chan ReplayStatus, 1)
+		response := make(chan ReplayStatus, 1)
 		for _, seq := range []uint64{3, 5} {
-			r.retryNow(seq, answer)
-			require.Equal(t, ReplayNotDelivered, (<-answer).State)
+			r.retryNow(seq, response)
+			require.Equal(t, ReplayNotDelivered, (<-response).State)
 		}
 		r.retryNow(2, make(chan ReplayStatus, 1))
-		r.retryNow(1, answer)
-		require.Equal(t, ReplayInProgress, (<-answer).State)
+		r.retryNow(1, response)
+		require.Equal(t, ReplayInProgress, (<-response).State)
 		r.stop.stopping = true
 		r.push().startRequested(time.Now())
 		require.Equal(t, []int{1, 0}, []int{r.push().requested.len(), r.slots.used}, "a stopping emitter starts nothing")
@@ -132,24 +132,24 @@ func TestARunLeavesNoReadBehind(t *testing.T) {
 	})
 }
 
-func TestARunUsesUpItsLoanBeforeItBorrowsMore(t *testing.T) {
+func TestARunUsesUpItsReservationBeforeItReservesMore(t *testing.T) {
 	r := newHarness(t).idleRunner(config())
 	r.cfg.MaxWaiting = 1
-	for i, loan := range []int{0, roomStep, roomStep} {
-		r.waiting, r.behindStuck = ownRoom-1+i, ownRoom
-		require.True(t, r.hasRoom())
-		require.Equal(t, loan, r.loan.size)
+	for i, reservation := range []int{0, capacityStep, capacityStep} {
+		r.waiting, r.behindStuck = ownCapacity-1+i, ownCapacity
+		require.True(t, r.hasCapacity())
+		require.Equal(t, reservation, r.reservation.size)
 	}
 }
 
 func TestABatchIsInTheLaneOfEachOfItsKeysUntilAllAreFree(t *testing.T) {
 	l := newLanes(spec.OrderKey)
 	enter := func(keys ...uint64) (*trackedBatch, bool) {
-		bs := new(trackedBatch)
+		batch := new(trackedBatch)
 		for _, k := range keys {
-			bs.deliveries = append(bs.deliveries, Delivery{OrderKey: k})
+			batch.deliveries = append(batch.deliveries, Delivery{OrderKey: k})
 		}
-		return bs, l.enter(bs)
+		return batch, l.enter(batch)
 	}
 	one, _ := enter(1)
 	far, free := enter(1 + 1<<32)

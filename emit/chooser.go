@@ -12,7 +12,7 @@ import (
 // next applies these rules, in this order:
 //
 //  1. A batch must be due, and a slot must be free.
-//  2. A batch whose key the destination has rate-limited waits until the hold ends (hold.go).
+//  2. A batch whose key the destination has rate-limited waits until that limit ends (throttledkeys.go).
 //  3. First attempts and retries take turns. After a retry has failed, retries skip yieldTurns turns while first attempts
 //     wait. If the queue whose turn it is has nothing that may start, the other one goes.
 //  4. Retries use at most half of the slots.
@@ -29,7 +29,7 @@ type chooser struct {
 	payloads  payloadMemory
 	firstKind target.Kind // of a first attempt
 
-	holds keyHolds // rule 2
+	throttled throttledKeys // rule 2
 
 	// rule 3
 	lastWasRetry bool
@@ -49,10 +49,10 @@ type throttle interface {
 
 // payloadMemory is what the chooser needs to know about the memory of its Run.
 type payloadMemory interface {
-	// exceedsMemory reports whether bs needs a reload that does not fit now.
-	exceedsMemory(bs *trackedBatch) bool
+	// exceedsMemory reports whether the batch needs a reload that does not fit now.
+	exceedsMemory(batch *trackedBatch) bool
 	// shed may drop the payload of a batch that has to wait.
-	shed(bs *trackedBatch)
+	shed(batch *trackedBatch)
 }
 
 const (
@@ -74,20 +74,20 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 	if !c.slots.anyFree() {
 		return nil, time.Time{}
 	}
-	c.deferHeld(now)
+	c.deferThrottled(now)
 	for _, kind := range c.turnOrder() {
 		if !c.offers(kind) {
 			continue
 		}
-		bs := c.candidate(kind)
-		if c.payloads.exceedsMemory(bs) {
+		batch := c.candidate(kind)
+		if c.payloads.exceedsMemory(batch) {
 			continue
 		}
-		permit, again := c.throttle.Admit(now, c.request(bs, kind))
+		permit, again := c.throttle.Admit(now, c.request(batch, kind))
 		if permit.Granted() {
-			bs.pushed.permit = permit
+			batch.pushed.permit = permit
 			c.grant(kind)
-			return bs, askAgain
+			return batch, askAgain
 		}
 		if again.IsZero() {
 			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
@@ -97,17 +97,17 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 	return nil, askAgain
 }
 
-// deferHeld makes the candidates of both queues wait while their keys are held.
-func (c *chooser) deferHeld(now time.Time) {
-	if len(c.holds) == 0 {
+// deferThrottled makes the candidates of both queues wait while their keys are throttled.
+func (c *chooser) deferThrottled(now time.Time) {
+	if len(c.throttled) == 0 {
 		return
 	}
 	for _, kind := range [...]queueKind{firstQueue, retryQueue} {
-		for c.offers(kind) && c.holds[c.candidate(kind).key].After(now) {
-			bs := c.takeCandidate(kind)
-			bs.due = c.holds[bs.key]
-			c.schedule.add(bs, now)
-			c.payloads.shed(bs)
+		for c.offers(kind) && c.throttled[c.candidate(kind).key].After(now) {
+			batch := c.takeCandidate(kind)
+			batch.due = c.throttled[batch.key]
+			c.schedule.add(batch, now)
+			c.payloads.shed(batch)
 		}
 	}
 }
@@ -151,16 +151,16 @@ func (c *chooser) candidate(kind queueKind) *trackedBatch {
 // takeCandidate removes and returns the result of candidate.
 func (c *chooser) takeCandidate(kind queueKind) *trackedBatch {
 	index, from := c.locate(kind)
-	bs := c.schedule.queue(kind).take(index)
-	bs.pushed.origin = from
+	batch := c.schedule.queue(kind).take(index)
+	batch.pushed.origin = from
 	if from == sample {
 		c.search.samples++
 	}
-	return bs
+	return batch
 }
 
-func (c *chooser) request(bs *trackedBatch, kind queueKind) target.Request {
-	q := target.Request{Kind: c.firstKind, Key: bs.key, Limited: bs.pushed.limited}
+func (c *chooser) request(batch *trackedBatch, kind queueKind) target.Request {
+	q := target.Request{Kind: c.firstKind, Key: batch.key, Limited: batch.pushed.limited}
 	if kind == retryQueue {
 		q.Kind = target.Retry
 	}
@@ -169,33 +169,33 @@ func (c *chooser) request(bs *trackedBatch, kind queueKind) target.Request {
 
 // grant gives the candidate of the queue a slot, and counts the turn.
 func (c *chooser) grant(kind queueKind) {
-	bs := c.takeCandidate(kind)
+	batch := c.takeCandidate(kind)
 	c.lastWasRetry = kind == retryQueue
 	if kind == retryQueue {
-		c.slots.take(bs, phaseRetrying)
+		c.slots.take(batch, phaseRetrying)
 		return
 	}
-	c.slots.take(bs, phaseSending)
+	c.slots.take(batch, phaseSending)
 	c.turnsToSkip = max(0, c.turnsToSkip-1)
-	if bs.pushed.origin == oldest {
+	if batch.pushed.origin == oldest {
 		c.turnsSinceHead = 0
 	} else {
 		c.turnsSinceHead++
 	}
 }
 
-// learn notes whether the attempt at bs has failed. Call it before the attempt is counted.
-func (c *chooser) learn(bs *trackedBatch, failed bool) {
+// learn notes whether the attempt at the batch has failed. Call it before the attempt is counted.
+func (c *chooser) learn(batch *trackedBatch, failed bool) {
 	switch {
-	case bs.attempts > 0 && failed:
+	case batch.attempts > 0 && failed:
 		c.turnsToSkip = min(c.turnsToSkip+yieldTurns, yieldTurns*c.slots.size)
 		c.failedRetries++
 		if c.failedRetries%2 == 1 {
 			c.preferNewestRetry()
 		}
-	case bs.attempts > 0:
-	case bs.pushed.origin != oldest:
-		c.search.learn(bs, failed)
+	case batch.attempts > 0:
+	case batch.pushed.origin != oldest:
+		c.search.learn(batch, failed)
 	case failed:
 		c.headFailures++
 	default:

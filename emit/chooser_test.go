@@ -23,13 +23,13 @@ type testChooser struct {
 // chooserOf returns a chooser with two slots. Its batches are numbered from 1, and the retries come first.
 func chooserOf(firsts, retries int) *testChooser {
 	c := &testChooser{now: time.Unix(100, 0), denied: map[target.Kind]time.Time{}}
-	c.chooser = chooser{schedule: new(schedule), slots: &slots{size: 2}, throttle: c, payloads: c, firstKind: target.First, holds: keyHolds{}}
+	c.chooser = chooser{schedule: new(schedule), slots: &slots{size: 2}, throttle: c, payloads: c, firstKind: target.First, throttled: throttledKeys{}}
 	for i := range retries + firsts {
-		bs := &trackedBatch{first: uint64(i + 1), key: uint64(i + 1)}
+		batch := &trackedBatch{first: uint64(i + 1), key: uint64(i + 1)}
 		if i < retries {
-			bs.attempts = 1
+			batch.attempts = 1
 		}
-		c.schedule.add(bs, c.now)
+		c.schedule.add(batch, c.now)
 	}
 	return c
 }
@@ -42,17 +42,17 @@ func (c *testChooser) Admit(now time.Time, q target.Request) (target.Permit, tim
 	return target.New(nil, nil, target.Config{}).Admit(now, q)
 }
 
-func (c *testChooser) exceedsMemory(bs *trackedBatch) bool { return c.tooLarge[bs.first] }
+func (c *testChooser) exceedsMemory(batch *trackedBatch) bool { return c.tooLarge[batch.first] }
 
-func (c *testChooser) shed(bs *trackedBatch) { c.dropped = append(c.dropped, bs.first) }
+func (c *testChooser) shed(batch *trackedBatch) { c.dropped = append(c.dropped, batch.first) }
 
 // attempts makes n attempts, one at a time, and returns their batches.
 func (c *testChooser) attempts(n int, fails func(first uint64) bool) (firsts []uint64) {
 	for range n {
-		bs, _ := c.next(c.now)
-		c.learn(bs, fails(bs.first))
-		c.slots.release(bs)
-		firsts = append(firsts, bs.first)
+		batch, _ := c.next(c.now)
+		c.learn(batch, fails(batch.first))
+		c.slots.release(batch)
+		firsts = append(firsts, batch.first)
 	}
 	return firsts
 }
@@ -60,17 +60,17 @@ func (c *testChooser) attempts(n int, fails func(first uint64) bool) (firsts []u
 // fill starts attempts until the chooser allows no more, and ends none.
 func (c *testChooser) fill() (started []*trackedBatch) {
 	for {
-		bs, _ := c.next(c.now)
-		if bs == nil {
+		batch, _ := c.next(c.now)
+		if batch == nil {
 			return started
 		}
-		started = append(started, bs)
+		started = append(started, batch)
 	}
 }
 
 func numbersOf(batches []*trackedBatch) (firsts []uint64) {
-	for _, bs := range batches {
-		firsts = append(firsts, bs.first)
+	for _, batch := range batches {
+		firsts = append(firsts, batch.first)
 	}
 	return firsts
 }
@@ -100,12 +100,12 @@ func TestTheChooserLeavesABatchThatIsNotDue(t *testing.T) {
 	require.Len(t, c.fill(), 1)
 }
 
-func TestAHeldKeyWaitsForTheEndOfItsHoldWhileOthersPass(t *testing.T) {
+func TestAThrottledKeyWaitsForTheEndOfItsRateLimitWhileOthersPass(t *testing.T) {
 	c := chooserOf(2, 2)
 	c.slots.size = 8
 	until := c.now.Add(time.Minute)
-	c.holds[1] = until
-	c.holds[3] = until
+	c.throttled[1] = until
+	c.throttled[3] = until
 	require.Equal(t, []uint64{2, 4}, numbersOf(c.fill()))
 	require.ElementsMatch(t, []uint64{1, 3}, c.dropped, "their payloads may be dropped meanwhile")
 	c.schedule.promoteDue(until.Add(-1))
@@ -134,9 +134,9 @@ func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 	started := c.fill()
 	require.Len(t, started, 8)
 	require.Equal(t, 4, c.slots.retries)
-	for _, bs := range started {
-		if bs.phase == phaseSending { // first attempts end, retries hang
-			c.slots.release(bs)
+	for _, batch := range started {
+		if batch.phase == phaseSending { // first attempts end, retries hang
+			c.slots.release(batch)
 			next, _ := c.next(c.now)
 			require.Equal(t, phaseSending, next.phase)
 		}
@@ -167,8 +167,8 @@ func TestAQueueThatTheThrottleStopsLeavesItsTurnToTheOther(t *testing.T) {
 		c.lastWasRetry = kind == target.First
 		probeAt := c.now.Add(time.Second)
 		c.denied[kind] = probeAt
-		bs, askAgain := c.next(c.now)
-		require.Equal(t, want, bs.first)
+		batch, askAgain := c.next(c.now)
+		require.Equal(t, want, batch.first)
 		require.Equal(t, probeAt, askAgain)
 		require.True(t, c.schedule.anyDue(), "the other batch keeps its place")
 	}
@@ -179,8 +179,8 @@ func TestTheChooserAsksTheThrottleAgainAtTheEarliestTimeOrPolls(t *testing.T) {
 	c.denied[target.Retry] = c.now.Add(time.Minute)
 	for again, want := range map[time.Time]time.Duration{c.now.Add(time.Second): time.Second, c.now.Add(time.Hour): time.Minute, {}: throttlePoll} {
 		c.denied[target.First] = again
-		bs, askAgain := c.next(c.now)
-		require.Nil(t, bs)
+		batch, askAgain := c.next(c.now)
+		require.Nil(t, batch)
 		require.Equal(t, want, askAgain.Sub(c.now))
 	}
 	require.Zero(t, c.slots.used)

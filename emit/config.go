@@ -33,18 +33,18 @@ type Config struct {
 	// shrinks. Default: no limit.
 	Window func() uint64
 	// MaxWaiting limits the unresolved batches that Run tracks, unless most of them wait because of failures. Then
-	// only Deps.Room limits them. Default 65,536.
+	// only Deps.Capacity limits them. Default 65,536.
 	MaxWaiting int
 	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
-	// Outcomes are proposed after OutcomeInterval (default 50 ms), so a crash repeats the deliveries of that time. They
+	// Outcomes are proposed after OutcomeInterval (default 50 ms), so a crash duplicates the deliveries of that time. They
 	// go after OutcomeLinger (default 3 ms) if the emitter waits for one, and at once if there are OutcomeBatch of them
 	// (default 1024).
 	OutcomeInterval, OutcomeLinger time.Duration
 	OutcomeBatch                   int
 	// Grace is how long attempts in flight may continue after Run is cancelled (default 2 s). They are then
 	// aborted and not counted. HandoverGrace replaces it if the cause is ErrHandover, so that the next Run
-	// need not repeat slow requests (default 10 s). Drain is the time allowed after that for committing
+	// need not send slow requests again (default 10 s). Drain is the time allowed after that for committing
 	// outcomes (default 5 s).
 	Grace, HandoverGrace, Drain time.Duration
 	// Closing Hurry shortens the remaining HandoverGrace to at most Grace.
@@ -71,7 +71,7 @@ type Deps struct {
 	Target      *target.Target // from NewTarget; share it with the emitter's replays and jobs
 	Queue       QueueDeps      // only for a queue
 	Control     *Control       // optional
-	Room        *Room          // optional; share it between all Runs of a node
+	Capacity    *Capacity      // optional; share it between all Runs of a node
 	Metrics     *Metrics       // optional
 	Logger      *slog.Logger   // optional
 }
@@ -133,7 +133,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate rejects settings that would retry without a pause or forever (L17).
+// validate rejects settings that would retry without a pause or forever.
 func (c Config) validate() error {
 	var errs []error
 	if c.Emitter.Retry.Backoff.Min <= 0 {

@@ -35,7 +35,9 @@ func withStuckKey(t *testing.T, test func(t *testing.T, w *harness, stop func() 
 	})
 }
 
-func (w *harness) answerWith(f func(context.Context, *Batch) Result) { w.set(func() { w.deliver = f }) }
+func (w *harness) respondWith(f func(context.Context, *Batch) Result) {
+	w.set(func() { w.deliver = f })
+}
 
 func hang(ctx context.Context, _ *Batch) Result { <-ctx.Done(); return transient() }
 
@@ -44,11 +46,11 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 		for _, c := range []struct {
 			seq, key, behind uint64
 			response         string
-			held             bool
+			throttled        bool
 		}{{1, 1, 0, "body", true}, {2, 1, 0, "body", true}, {4, 2, 1, "body", false}, {5, 2, 1, "body", false}, {9, 1, 1, "body", true}, {9, 3, 0, "", false}} {
 			got, err := w.control.Inspect(t.Context(), c.seq, c.key)
 			require.NoError(t, err)
-			require.Equal(t, []any{c.behind, c.response, c.held, "slow down"}, []any{got.Behind, got.Response.For(true), got.KeyHeld > 48*time.Second, got.LastFailure}, c)
+			require.Equal(t, []any{c.behind, c.response, c.throttled, "slow down"}, []any{got.Behind, got.Response.For(true), got.KeyThrottled > 48*time.Second, got.LastFailure}, c)
 			require.Equal(t, c.seq <= 2, len(got.Failures) == 1 && got.Failures[0].Status == 429, "only the failed batch has failures: %v", c)
 		}
 		require.Equal(t, Outcome{
@@ -77,14 +79,14 @@ func TestAnOperatorsRetryIsMadeAtOnceAndItsSuccessFreesTheKey(t *testing.T) {
 		w.setLease(true)
 		time.Sleep(time.Second)
 		require.Equal(t, ReplayStatus{State: ReplayNotDelivered, Detail: "slow down"}, w.control.Retry(t.Context(), 2))
-		w.answerWith(result(Result{NotMade: true}))
+		w.respondWith(result(Result{NotMade: true}))
 		require.Contains(t, w.control.Retry(t.Context(), 2).Detail, "not ready")
 
 		w.add(1, 1)
-		w.answerWith(result(Result{OK: true}))
+		w.respondWith(result(Result{OK: true}))
 		require.Equal(t, ReplayDelivered, w.control.Retry(t.Context(), 1).State)
-		require.Equal(t, delivery.Delivered, w.kind(1), "the answer follows the commit")
-		require.Zero(t, w.control.Held(t.Context(), w.batches[0].Deliveries))
+		require.Equal(t, delivery.Delivered, w.kind(1), "the response follows the commit")
+		require.Zero(t, w.control.ThrottledFor(t.Context(), w.batches[0].Deliveries))
 		time.Sleep(time.Minute)
 		require.Equal(t, 6, w.resolvedCount())
 		noError(t, stop)
@@ -93,7 +95,7 @@ func TestAnOperatorsRetryIsMadeAtOnceAndItsSuccessFreesTheKey(t *testing.T) {
 
 func TestAnOperatorsRetryThatIsCutOffIsUnknown(t *testing.T) {
 	withStuckKey(t, func(t *testing.T, w *harness, stop func() error) {
-		w.answerWith(hang)
+		w.respondWith(hang)
 		first := make(chan ReplayStatus)
 		go func() { first <- w.control.Retry(t.Context(), 1) }()
 		synctest.Wait()
@@ -107,7 +109,7 @@ func TestADiscardedBatchFreesItsLaneWithoutAnotherAttempt(t *testing.T) {
 	for _, retried := range []bool{false, true} {
 		withStuckKey(t, func(t *testing.T, w *harness, stop func() error) {
 			time.Sleep(time.Second / 2)
-			w.answerWith(result(Result{OK: true}))
+			w.respondWith(result(Result{OK: true}))
 			w.set(func() { w.resolved[1], w.resolved[2] = delivery.Discarded, delivery.Discarded })
 			if retried {
 				require.Equal(t, ReplayResolved, w.control.Retry(t.Context(), 1).State)
@@ -130,7 +132,7 @@ func TestAReasonBecomesOneValidLineOfLimitedLength(t *testing.T) {
 	}
 }
 
-func TestEachMissingPartOfARunIsRefused(t *testing.T) {
+func TestEachMissingPartOfARunIsRejected(t *testing.T) {
 	w := newHarness(t)
 	for _, drop := range []func(*Config, *Deps){
 		func(_ *Config, d *Deps) { d.Source = nil }, func(_ *Config, d *Deps) { d.Proposer = nil }, func(_ *Config, d *Deps) { d.DeadLetters = nil },
@@ -143,7 +145,7 @@ func TestEachMissingPartOfARunIsRefused(t *testing.T) {
 }
 
 func TestAStopTakesNoLongerThanItsLimits(t *testing.T) {
-	refuse := func([]Outcome) error { return errRefused }
+	reject := func([]Outcome) error { return errRejected }
 	deaf := func(context.Context, *Batch) Result { time.Sleep(time.Hour); return transient() }
 	for name, c := range map[string]struct {
 		cause   error
@@ -155,7 +157,7 @@ func TestAStopTakesNoLongerThanItsLimits(t *testing.T) {
 		"the grace":              {nil, hang, nil, 2 * time.Second},
 		"a handover's grace":     {ErrHandover, hang, nil, 10 * time.Second},
 		"a sink that never ends": {nil, deaf, nil, 2*time.Second + 2*stuckWait},
-		"the drain":              {nil, result(Result{OK: true}), refuse, 2*time.Second + stuckWait + 5*time.Second},
+		"the drain":              {nil, result(Result{OK: true}), reject, 2*time.Second + stuckWait + 5*time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
@@ -191,7 +193,7 @@ func TestFailingCommitsReadsAndWritesAreRetriedWithAGrowingPause(t *testing.T) {
 					return nil
 				}
 				at = append(at, time.Since(w.began))
-				return errRefused
+				return errRejected
 			}
 			w.source, w.write, w.propose = func() error { return fail("read") }, func() error { return fail("write") }, func([]Outcome) error { return fail("propose") }
 			w.deliver = result(Result{Class: delivery.ClassPermanent})
@@ -215,7 +217,7 @@ func TestAProposalIsBoundedInOutcomesAndPositions(t *testing.T) {
 		cfg = cfg.withDefaults()
 		o := &outbox{cfg: &cfg}
 		for range 5 {
-			o.note(&trackedBatch{}, delivery.Dead, Outcome{Positions: stretch{deliveries: make([]Delivery, c.events)}.positions()})
+			o.note(&trackedBatch{}, delivery.Dead, Outcome{Positions: contiguousRange{deliveries: make([]Delivery, c.events)}.positions()})
 		}
 		require.Equal(t, c.want, o.nextSize())
 	}
@@ -228,7 +230,7 @@ func TestEachReasonOfPoisonGetsItsOwnOutcomeAndNothingIsSent(t *testing.T) {
 		for i, reason := range []string{"a", "b", "b", ""} {
 			w.batches[0].Deliveries[i].Poison, w.batches[0].Deliveries[i].Reason = true, reason
 		}
-		require.EqualValues(t, []uint64{2, 4}, []uint64{lastStretch(w.batches[0].Deliveries[:3]), lastStretch(w.batches[0].Deliveries)})
+		require.EqualValues(t, []uint64{2, 4}, []uint64{lastRangeStart(w.batches[0].Deliveries[:3]), lastRangeStart(w.batches[0].Deliveries)})
 		stop := w.start(config())
 		time.Sleep(time.Second)
 		noError(t, stop)

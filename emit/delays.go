@@ -24,7 +24,7 @@ type delayed struct {
 	bytes         int
 }
 
-// delaysPerBatch delayed events take the memory of one batch in the Room.
+// delaysPerBatch delayed events take the memory of one batch in the Capacity.
 const delaysPerBatch = 8
 
 func (d *delays) len() int { return len(d.heap) }

@@ -40,25 +40,25 @@ func (b *behaviour) needsKernel() bool {
 	return b.url != nil || b.fault() == destination.Reset || b.fault() == destination.ResetAfter
 }
 
-func answers(status int) []destination.Step { return []destination.Step{{Status: status}} }
+func responses(status int) []destination.Step { return []destination.Step{{Status: status}} }
 
 func behaviours() map[string]behaviour {
 	const tries = 4
 	rows := map[string]behaviour{
-		"Retry-After in seconds":   {steps: []destination.Step{{Status: 429, RetryAfter: "1"}, {}}, end: delivery.Delivered, attempts: 2, atLeast: time.Second, atMost: 5 * time.Second},
-		"Retry-After as a date":    {steps: []destination.Step{{Status: 503, RetryAfter: "date:2s"}, {}}, end: delivery.Delivered, attempts: 2, atLeast: 900 * time.Millisecond, atMost: 6 * time.Second},
-		"Retry-After in the past":  {steps: []destination.Step{{Status: 503, RetryAfter: "date:-5s"}, {}}, end: delivery.Delivered, attempts: 2, atMost: 4 * time.Second},
-		"Retry-After is negative":  {steps: []destination.Step{{Status: 503, RetryAfter: "-5"}, {}}, end: delivery.Delivered, attempts: 2, atMost: 4 * time.Second},
-		"Retry-After is junk":      {steps: []destination.Step{{Status: 503, RetryAfter: "1000abc"}, {}}, end: delivery.Delivered, attempts: 2, atMost: 4 * time.Second},
-		"Retry-After is huge":      {steps: []destination.Step{{Status: 503, RetryAfter: "99999999999"}, {}}, end: delivery.Delivered, attempts: 2, atLeast: time.Second, atMost: 6 * time.Second},
-		"hangs":                    {steps: []destination.Step{{Fault: destination.Hang}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
-		"hangs once":               {steps: []destination.Step{{Fault: destination.Hang}, {}}, end: delivery.Delivered, attempts: 2},
-		"answers a byte at a time": {steps: []destination.Step{{Fault: destination.Drip}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
-		"resets the connection":    {steps: []destination.Step{{Fault: destination.Reset}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
-		"closes without an answer": {steps: []destination.Step{{Fault: destination.Close}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
-		"resets after 200":         {steps: []destination.Step{{Fault: destination.ResetAfter}}, end: delivery.Delivered, attempts: 1},
-		"fails twice, then works":  {steps: []destination.Step{{Status: 500, Times: 2}, {}}, end: delivery.Delivered, attempts: 3},
-		"redirects":                {steps: []destination.Step{{Status: 307, Location: "/hook/elsewhere"}}, end: delivery.Dead, class: delivery.ClassPermanent, attempts: 1},
+		"Retry-After in seconds":    {steps: []destination.Step{{Status: 429, RetryAfter: "1"}, {}}, end: delivery.Delivered, attempts: 2, atLeast: time.Second, atMost: 5 * time.Second},
+		"Retry-After as a date":     {steps: []destination.Step{{Status: 503, RetryAfter: "date:2s"}, {}}, end: delivery.Delivered, attempts: 2, atLeast: 900 * time.Millisecond, atMost: 6 * time.Second},
+		"Retry-After in the past":   {steps: []destination.Step{{Status: 503, RetryAfter: "date:-5s"}, {}}, end: delivery.Delivered, attempts: 2, atMost: 4 * time.Second},
+		"Retry-After is negative":   {steps: []destination.Step{{Status: 503, RetryAfter: "-5"}, {}}, end: delivery.Delivered, attempts: 2, atMost: 4 * time.Second},
+		"Retry-After is junk":       {steps: []destination.Step{{Status: 503, RetryAfter: "1000abc"}, {}}, end: delivery.Delivered, attempts: 2, atMost: 4 * time.Second},
+		"Retry-After is huge":       {steps: []destination.Step{{Status: 503, RetryAfter: "99999999999"}, {}}, end: delivery.Delivered, attempts: 2, atLeast: time.Second, atMost: 6 * time.Second},
+		"hangs":                     {steps: []destination.Step{{Fault: destination.Hang}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
+		"hangs once":                {steps: []destination.Step{{Fault: destination.Hang}, {}}, end: delivery.Delivered, attempts: 2},
+		"responds a byte at a time": {steps: []destination.Step{{Fault: destination.Drip}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
+		"resets the connection":     {steps: []destination.Step{{Fault: destination.Reset}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
+		"closes without a response": {steps: []destination.Step{{Fault: destination.Close}}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries},
+		"resets after 200":          {steps: []destination.Step{{Fault: destination.ResetAfter}}, end: delivery.Delivered, attempts: 1},
+		"fails twice, then works":   {steps: []destination.Step{{Status: 500, Times: 2}, {}}, end: delivery.Delivered, attempts: 3},
+		"redirects":                 {steps: []destination.Step{{Status: 307, Location: "/hook/elsewhere"}}, end: delivery.Dead, class: delivery.ClassPermanent, attempts: 1},
 		"has an unknown certificate": {url: func(t *testing.T, _ string) string {
 			s := httptest.NewUnstartedServer(nil)
 			s.Config.ErrorLog = quiet()
@@ -76,22 +76,22 @@ func behaviours() map[string]behaviour {
 			end: delivery.Dead, class: delivery.ClassTransient, attempts: tries, unseen: true},
 	}
 	for _, status := range []int{200, 201, 202, 204, 206, 299} {
-		rows[fmt.Sprint("answers ", status)] = behaviour{steps: answers(status), end: delivery.Delivered, attempts: 1}
+		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Delivered, attempts: 1}
 	}
 	for _, status := range []int{300, 301, 302, 303, 304, 308, 400, 404, 405, 409, 410, 413, 415, 422, 451} {
-		rows[fmt.Sprint("answers ", status)] = behaviour{steps: answers(status), end: delivery.Dead, class: delivery.ClassPermanent, attempts: 1}
+		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Dead, class: delivery.ClassPermanent, attempts: 1}
 	}
 	for _, status := range []int{401, 403} {
-		rows[fmt.Sprint("answers ", status)] = behaviour{steps: answers(status), end: delivery.Dead, class: delivery.ClassAuth, attempts: tries}
+		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Dead, class: delivery.ClassAuth, attempts: tries}
 	}
 	for _, status := range []int{408, 425, 429, 500, 501, 502, 503, 504, 507, 599} {
-		rows[fmt.Sprint("answers ", status)] = behaviour{steps: answers(status), end: delivery.Dead, class: delivery.ClassTransient, attempts: tries}
+		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Dead, class: delivery.ClassTransient, attempts: tries}
 	}
 	return rows
 }
 
 // TestDestinations runs each behaviour of a destination under the three orders. It checks the class, number and spacing
-// of attempts, the end state and the ids of every repeat. A second emitter must be unaffected.
+// of attempts, the end state and the ids of every retry. A second emitter must be unaffected.
 func TestDestinations(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
 		t.Run(string(order), func(t *testing.T) {

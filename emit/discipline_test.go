@@ -16,7 +16,7 @@ import (
 	"penstock/internal/testkit/destination"
 )
 
-// Each test here is named after a violation of the messaging discipline (contract L17). Three more are tested
+// Each test here is named after a violation of the messaging discipline. Three more are tested
 // elsewhere: dedup per producer in fsm, a dead letter without reason and audit data in dlq, and a queue without a depth
 // alert in test/rules.
 
@@ -40,9 +40,9 @@ func TestL17UnstatedSemantic(t *testing.T) {
 
 func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
 	none := func(c *spec.Channel) { c.Emitters[0].IdempotentBy = "none" }
-	require.NoError(t, channel(none), "at-least-once declares that it may repeat")
+	require.NoError(t, channel(none), "at-least-once declares that it may send duplicates")
 	require.Error(t, channel(func(c *spec.Channel) { none(c); c.Semantics = spec.ExactlyOnce }), "exactly-once does not pretend")
-	// Every repeat that such a consumer gets carries the ids of the first.
+	// Every duplicate that such a consumer gets carries the ids of the first.
 	var server destination.Server
 	web := httptest.NewServer(&server)
 	defer web.Close()
@@ -90,7 +90,7 @@ func TestL17UnboundedBudget(t *testing.T) {
 
 func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(1)
+		w, g := newHarness(t), newMemoryLetters(1)
 		w.add(2)
 		w.batches[0].Deliveries[0].Poison = true
 		stop := w.start(config())
@@ -113,14 +113,14 @@ func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 func TestL17NonTransactionalMarkAroundANonIdempotentProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The order is process, mark, ack. An event is marked done only after the destination took it. A crash in
-		// between causes a repeat under the same id.
+		// between causes a duplicate under the same id.
 		w := newHarness(t)
 		w.add(1)
 		stop := w.start(config())
 		time.Sleep(time.Second)
 		noError(t, stop)
 		require.Equal(t, []string{"send c1", "delivered 1-1"}, w.events())
-		// If a repeat would do harm, the channel declares at-most-once. The mark is then committed first, and there is
+		// If a duplicate would do harm, the channel declares at-most-once. The mark is then committed first, and there is
 		// no second attempt.
 		w = newHarness(t)
 		w.add(1)

@@ -25,16 +25,16 @@
 //
 // # Guarantees
 //
-//   - A delivery is done only once its outcome is committed. After an earlier crash the attempt is repeated
+//   - A delivery is done only once its outcome is committed. After an earlier crash the batch is sent again
 //     with the same ids (P6).
 //   - A dead letter is fsynced before its outcome is proposed (I8). If the write fails, the delivery stays
-//     pending and the emitter is held: it starts nothing new until a write succeeds.
+//     pending and the emitter is blocked: it starts nothing new until a write succeeds.
 //   - A Run gives up on no deliverable event until one of its own attempts has failed.
 //   - With order key or total, an event is first sent only after all earlier events of its lane are delivered
-//     or have a committed final outcome. Repeats may arrive late, but first arrivals are in order.
-//   - With at-most-once, the attempt is announced in the log first and is never repeated.
+//     or have a committed final outcome. Duplicates may arrive late, but first arrivals are in order.
+//   - With at-most-once, the attempt is announced in the log first and is never retried.
 //   - Runs share only their [Deps], so a failing emitter does not slow down the others.
-//   - Deps.Room, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
+//   - Deps.Capacity, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
 // The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. DESIGN.md in

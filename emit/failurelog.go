@@ -13,11 +13,11 @@ import (
 type failureLog struct {
 	log    *slog.Logger
 	reason string // of the latest failed attempt
-	// refusal is a plugin's message about its credentials. The log may have it, because it concerns no event.
-	refusal  foreign.Text
-	failing  bool
-	loggedAt time.Time
-	down     bool
+	// rejection is a plugin's message about its credentials. The log may have it, because it concerns no event.
+	rejection foreign.Text
+	failing   bool
+	loggedAt  time.Time
+	down      bool
 }
 
 // downAfter keeps a breaker that opens only between two events out of the log.
@@ -26,9 +26,9 @@ const downAfter = 10 * time.Second
 // failed logs at most once a minute, because a destination may fail only some events.
 func (l *failureLog) failed(res *Result) {
 	l.reason = res.Reason
-	l.refusal = foreign.Text{}
+	l.rejection = foreign.Text{}
 	if res.Class == delivery.ClassAuth && res.Status == 0 {
-		l.refusal = res.Body
+		l.rejection = res.Body
 	}
 	if !l.failing && time.Since(l.loggedAt) >= time.Minute {
 		l.warn()
@@ -38,8 +38,8 @@ func (l *failureLog) failed(res *Result) {
 func (l *failureLog) warn(attrs ...any) {
 	l.failing = true
 	l.loggedAt = time.Now()
-	if l.refusal.Len() > 0 {
-		attrs = append(attrs, "refusal", l.refusal.For(true))
+	if l.rejection.Len() > 0 {
+		attrs = append(attrs, "rejection", l.rejection.For(true))
 	}
 	l.log.Warn("destination is failing", append([]any{"reason", l.reason}, attrs...)...)
 }

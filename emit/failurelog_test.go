@@ -44,21 +44,21 @@ func TestAnOutageSoonAfterAPassingFailureIsLoggedWithItsOwnReason(t *testing.T) 
 	})
 }
 
-func TestTheOwnerTellsWhyItsEmitterIsHeld(t *testing.T) {
+func TestTheOwnerTellsWhyItsEmitterIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.control, w.deliver = NewControl(), result(Result{Class: delivery.ClassPermanent, Reason: "410 Gone"})
-		w.write = func() error { return errors.New("the channel has its share") }
+		w.write = func() error { return errors.New("the channel has used up its quota") }
 		w.add(1)
 		defer noError(t, w.start(config()))
 		time.Sleep(time.Second)
 		waiting, err := w.control.Inspect(t.Context(), 2, 0)
 		require.NoError(t, err)
-		require.Equal(t, Waiting{LastFailure: "410 Gone", Held: "the channel has its share"}, waiting)
+		require.Equal(t, Waiting{LastFailure: "410 Gone", Blocked: "the channel has used up its quota"}, waiting)
 	})
 }
 
-func TestFailuresAreLoggedOnceAMinuteAndQuoteOnlyARefusalOfCredentials(t *testing.T) {
+func TestFailuresAreLoggedOnceAMinuteAndQuoteOnlyARejectionOfCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		l := failureLog{log: slog.New(slog.NewTextHandler(&log, nil))}
@@ -77,7 +77,7 @@ func TestFailuresAreLoggedOnceAMinuteAndQuoteOnlyARefusalOfCredentials(t *testin
 		}{
 			{0, l.succeeded, "^$"},
 			{0, openFor(time.Hour), "^$"},
-			{0, fail(delivery.ClassAuth, 0), "reason=no refusal=words\n$"},
+			{0, fail(delivery.ClassAuth, 0), "reason=no rejection=words\n$"},
 			{time.Hour, fail(delivery.ClassAuth, 0), "^$"},
 			{0, l.succeeded, "recovered"},
 			{time.Minute - 1, fail(delivery.ClassAuth, 401), "^$"},

@@ -18,8 +18,8 @@ const backlogAhead = 64
 
 // giveUpBacklog turns the oldest waiting deliveries into dead letters while the backlog is over its limit and
 // this Run has seen the destination fail. They need no failed attempt of their own, because most get none
-// during an outage. While the destination works, it gives up only deliveries that keep failing, so that they do
-// not get the channel's producers refused. Attempts in flight are not affected.
+// during an outage. While the destination works, it gives up only deliveries that keep failing, so that they
+// cause no backpressure on the channel's producers. Attempts in flight are not affected.
 func (p *push) giveUpBacklog(now time.Time) {
 	if p.cfg.Overfull == nil || !p.anyFailed || p.cfg.atMostOnce() || now.Before(p.backlogAt) {
 		return
@@ -29,17 +29,17 @@ func (p *push) giveUpBacklog(now time.Time) {
 		return
 	}
 	for p.mayGiveUp() && p.cfg.Overfull() {
-		bs := p.schedule.takeOldest(func(bs *trackedBatch) bool {
-			return !p.run.exceedsMemory(bs) && (!healthy || bs.attempts >= keepsFailing)
+		batch := p.schedule.takeOldest(func(batch *trackedBatch) bool {
+			return !p.run.exceedsMemory(batch) && (!healthy || batch.attempts >= keepsFailing)
 		})
-		if bs == nil {
+		if batch == nil {
 			return
 		}
-		p.startGivingUp(bs, causeBacklog)
+		p.startGivingUp(batch, causeBacklog)
 	}
 }
 
-// backlogPause is how long no backlog is given up after the volume has refused its dead letters.
+// backlogPause is how long no backlog is given up after the volume has rejected its dead letters.
 const backlogPause = 5 * time.Second
 
 // writeFailed returns unwritten backlog letters to the schedule, and returns the other letters. Those deliveries
@@ -52,8 +52,8 @@ func (p *push) writeFailed(letters []unwrittenLetter) (others []unwrittenLetter)
 			others = append(others, l)
 			continue
 		}
-		p.run.memory.shed(l.bs)
-		p.putBack(l.bs, now)
+		p.run.memory.shed(l.batch)
+		p.putBack(l.batch, now)
 	}
 	return others
 }
@@ -63,36 +63,36 @@ func (p *push) mayGiveUp() bool {
 	return p.run.mayStart() && p.givingUp < backlogAhead && p.run.slots.anyFree()
 }
 
-// startGivingUp loads the payload of bs in order to write its dead letters. A slot must be free.
-func (p *push) startGivingUp(bs *trackedBatch, cause string) {
-	p.run.slots.take(bs, phaseGivingUp)
+// startGivingUp loads the payload of the batch in order to write its dead letters. A slot must be free.
+func (p *push) startGivingUp(batch *trackedBatch, cause string) {
+	p.run.slots.take(batch, phaseGivingUp)
 	p.givingUp++
-	p.launch(bs, cause)
+	p.launch(batch, cause)
 }
 
-// onBacklog gives up on bs once its payload is loaded.
-func (p *push) onBacklog(bs *trackedBatch, cause string) {
-	out := bs.newOutcome(p.cfg.Now())
-	if n := len(bs.history); n > 0 {
-		out.Status = bs.history[n-1].Status
-		out.Reason = bs.history[n-1].Reason
+// onBacklog gives up on the batch once its payload is loaded.
+func (p *push) onBacklog(batch *trackedBatch, cause string) {
+	out := batch.newOutcome(p.cfg.Now())
+	if n := len(batch.history); n > 0 {
+		out.Status = batch.history[n-1].Status
+		out.Reason = batch.history[n-1].Reason
 	}
-	p.run.letters.add(bs, delivery.Dead, delivery.ClassTransient, cause, out)
+	p.run.letters.add(batch, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
 // outage samples the end of the backlog while the breaker is open, oldest sample first.
 type outage struct {
-	marks  []mark
-	sortAt time.Time // when to look for expired retries again
+	samples []backlogSample
+	sortAt  time.Time // when to look for expired retries again
 }
 
-type mark struct {
+type backlogSample struct {
 	at  time.Time
-	tip uint64 // deliveries up to this sequence number were waiting at that time
+	end uint64 // deliveries up to this sequence number were waiting at that time
 }
 
-// outageMarks is the number of samples per TTL. Expiry is therefore accurate to 1/16 of the TTL.
-const outageMarks = 16
+// outageSamples is the number of samples per TTL. Expiry is therefore accurate to 1/16 of the TTL.
+const outageSamples = 16
 
 // giveUpSpent enforces the TTL while the breaker is open, when most deliveries get no attempts. A delivery
 // expires one TTL after its first failure, provided that it has failed in this Run. It also expires after
@@ -102,57 +102,57 @@ func (p *push) giveUpSpent(now time.Time) {
 	ttl := time.Duration(p.cfg.Emitter.Retry.TTL)
 	status := p.run.deps.Target.Status()
 	if !status.Open || ttl <= 0 || !p.anyFailed || p.cfg.atMostOnce() {
-		p.outage.marks = nil
+		p.outage.samples = nil
 		return
 	}
-	p.markOutage(now, ttl)
-	outlived := func(bs *trackedBatch) bool { return p.outlived(bs, status.OpenSince, now, ttl) }
+	p.sampleOutage(now, ttl)
+	expired := func(batch *trackedBatch) bool { return p.expiredInOutage(batch, status.OpenSince, now, ttl) }
 	if !now.Before(p.outage.sortAt) { // retries do not wait in the order of their age
-		p.outage.sortAt = now.Add(max(visitEvery(p.schedule.retries.len()), ttl/(outageMarks*outageMarks)))
-		p.schedule.retries.moveToFront(outlived)
+		p.outage.sortAt = now.Add(max(visitEvery(p.schedule.retries.len()), ttl/(outageSamples*outageSamples)))
+		p.schedule.retries.moveToFront(expired)
 	}
 	for p.mayGiveUp() {
-		bs := p.schedule.takeFront(outlived)
-		if bs == nil {
+		batch := p.schedule.takeFront(expired)
+		if batch == nil {
 			return
 		}
-		p.startGivingUp(bs, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, bs.attempts))
+		p.startGivingUp(batch, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, batch.attempts))
 	}
 }
 
-func (p *push) outlived(bs *trackedBatch, since, now time.Time, ttl time.Duration) bool {
-	if p.run.parks(bs) || p.run.exceedsMemory(bs) {
+func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl time.Duration) bool {
+	if p.run.parks(batch) || p.run.exceedsMemory(batch) {
 		return false
 	}
-	own := bs.pushed.failedHere && p.cfg.Now().Sub(bs.firstFailed)-bs.paused >= ttl
-	return own || (now.Sub(since) >= ttl && bs.last <= p.outage.tipAt(now.Add(-ttl)))
+	own := batch.pushed.failedHere && p.cfg.Now().Sub(batch.firstFailed)-batch.paused >= ttl
+	return own || (now.Sub(since) >= ttl && batch.last <= p.outage.backlogEndAt(now.Add(-ttl)))
 }
 
-// markOutage takes a sample. Everything before the oldest admitted batch is resolved, so adding the
+// sampleOutage takes a sample. Everything before the oldest admitted batch is resolved, so adding the
 // pending count gives a lower bound for the end of the backlog.
-func (p *push) markOutage(now time.Time, ttl time.Duration) {
+func (p *push) sampleOutage(now time.Time, ttl time.Duration) {
 	o := &p.outage
-	n := len(o.marks)
-	if p.cfg.Pending == nil || p.run.admitted.len() == 0 || (n > 0 && now.Sub(o.marks[n-1].at) < ttl/outageMarks) {
+	n := len(o.samples)
+	if p.cfg.Pending == nil || p.run.admitted.len() == 0 || (n > 0 && now.Sub(o.samples[n-1].at) < ttl/outageSamples) {
 		return
 	}
-	tip := p.run.oldest(p.run.reader.after) - 1 + p.cfg.Pending()
+	end := p.run.oldest(p.run.reader.after) - 1 + p.cfg.Pending()
 	if n > 0 {
-		tip = max(tip, o.marks[n-1].tip)
+		end = max(end, o.samples[n-1].end)
 	}
-	for len(o.marks) > 1 && now.Sub(o.marks[1].at) >= ttl {
-		o.marks = o.marks[1:]
+	for len(o.samples) > 1 && now.Sub(o.samples[1].at) >= ttl {
+		o.samples = o.samples[1:]
 	}
-	o.marks = append(o.marks, mark{at: now, tip: tip})
+	o.samples = append(o.samples, backlogSample{at: now, end: end})
 }
 
-// tipAt returns a lower bound for the end of the backlog at the given time.
-func (o *outage) tipAt(at time.Time) (tip uint64) {
-	for _, m := range o.marks {
+// backlogEndAt returns a lower bound for the end of the backlog at the given time.
+func (o *outage) backlogEndAt(at time.Time) (end uint64) {
+	for _, m := range o.samples {
 		if m.at.After(at) {
 			break
 		}
-		tip = m.tip
+		end = m.end
 	}
-	return tip
+	return end
 }

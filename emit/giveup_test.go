@@ -34,9 +34,9 @@ func (r *runner) givenUp() (firsts []uint64) {
 	for r.slots.used > 0 {
 		(<-r.results)()
 	}
-	for _, bs := range r.admitted.all() {
-		if bs.phase == phaseGivingUp {
-			firsts = append(firsts, bs.first)
+	for _, batch := range r.admitted.all() {
+		if batch.phase == phaseGivingUp {
+			firsts = append(firsts, batch.first)
 		}
 	}
 	return firsts
@@ -72,9 +72,9 @@ func TestGivingUpIsBoundedByTheUncommittedBatchesAndByTheMemory(t *testing.T) {
 		for memory, want := range map[int]int{1 << 20: backlogAhead, 5000: 5} {
 			synctest.Test(t, func(t *testing.T) {
 				r := newHarness(t).overfull(true, make([]Prior, backlogAhead+1)...)
-				for _, bs := range r.admitted.all() {
-					r.memory.unload(bs)
-					bs.pushed.failedHere = true
+				for _, batch := range r.admitted.all() {
+					r.memory.unload(batch)
+					batch.pushed.failedHere = true
 				}
 				r.memory.limit = memory
 				giveUp(r.push(), time.Now())
@@ -85,7 +85,7 @@ func TestGivingUpIsBoundedByTheUncommittedBatchesAndByTheMemory(t *testing.T) {
 	}
 }
 
-func TestABacklogThatTheVolumeRefusesIsOfferedAgainAfterAPauseWithItsLastAnswer(t *testing.T) {
+func TestABacklogThatTheVolumeRejectsIsOfferedAgainAfterAPauseWithItsLastResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		r := w.overfull(true, Prior{}, Prior{})
@@ -101,7 +101,7 @@ func TestABacklogThatTheVolumeRefusesIsOfferedAgainAfterAPauseWithItsLastAnswer(
 			}
 			return n
 		}
-		w.write = func() error { return errRefused }
+		w.write = func() error { return errRejected }
 		require.Equal(t, 2, round(0))
 		require.Equal(t, counts{waiting: 2, loaded: 1000}, r.counts())
 		w.write = nil
@@ -129,20 +129,20 @@ func TestInAnOutageEachEventExpiresWithinASixteenthOfTheTTLAfterItsTime(t *testi
 			r.push().giveUpSpent(time.Now())
 			expired := max(0, minute+1-ttl)
 			require.Contains(t, []int{expired, expired - 1}, len(r.givenUp()), "minute %d", minute)
-			require.LessOrEqual(t, len(r.push().outage.marks), outageMarks+2)
+			require.LessOrEqual(t, len(r.push().outage.samples), outageSamples+2)
 			time.Sleep(time.Minute)
 		}
 		tell(r.deps.Target, Result{OK: true})
 		r.push().giveUpSpent(time.Now())
-		require.Empty(t, r.push().outage.marks)
+		require.Empty(t, r.push().outage.samples)
 	})
 }
 
 func TestInAnOutageAnExpiredRetryDoesNotWaitBehindAYoungerOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHarness(t).overfull(true, Prior{Attempts: 1}, Prior{Attempts: 1}, Prior{Attempts: 1})
-		for i, bs := range r.admitted.all() {
-			bs.pushed.failedHere, bs.firstFailed = true, time.Now().Add(-time.Duration(28+i)*time.Minute)
+		for i, batch := range r.admitted.all() {
+			batch.pushed.failedHere, batch.firstFailed = true, time.Now().Add(-time.Duration(28+i)*time.Minute)
 		}
 		for _, want := range [][]uint64{{3}, {2, 3}, {1, 2, 3}} {
 			r.push().giveUpSpent(time.Now())

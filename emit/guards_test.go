@@ -58,13 +58,13 @@ func TestAnAtMostOnceEmitterSendsOnlyWhatNoEarlierRunMayHaveSent(t *testing.T) {
 }
 
 func TestAFinalOutcomeCoversOnlyTheEventsThatTheEmitterHad(t *testing.T) {
-	for kind, answer := range map[delivery.Kind]Result{
+	for kind, response := range map[delivery.Kind]Result{
 		delivery.Delivered: {OK: true}, delivery.Dead: {Class: delivery.ClassPermanent}, delivery.Poison: {Class: delivery.ClassPoison},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
 			w.add(6)
-			w.resolved[1], w.resolved[4], w.resolved[6], w.deliver = delivery.Lost, delivery.Lost, delivery.Lost, result(answer)
+			w.resolved[1], w.resolved[4], w.resolved[6], w.deliver = delivery.Lost, delivery.Lost, delivery.Lost, result(response)
 			stop := w.start(config())
 			time.Sleep(time.Second)
 			noError(t, stop)
@@ -112,7 +112,7 @@ func TestTheWindowIsAskedForTheLastOutcomeOfABatch(t *testing.T) {
 		3: {{Seq: 1}, {Seq: 3}, {Seq: 4}},
 		4: {{Seq: 3, Poison: true, Reason: "a"}, {Seq: 4, Poison: true, Reason: "b"}},
 	} {
-		require.Equal(t, want, lastStretch(deliveries))
+		require.Equal(t, want, lastRangeStart(deliveries))
 	}
 	r := newHarness(t).idleRunner(config())
 	r.cfg.Window = func() uint64 { return 10 }
@@ -138,10 +138,10 @@ func TestAReloadGivesOnlyThePendingGoodEventsOfItsOwnBatch(t *testing.T) {
 	require.True(t, gone, "only its poison is pending")
 	w.resolved[5] = delivery.Poison
 	_, gone, _ = r.reader.reload(t.Context(), 3)
-	require.True(t, gone, "the source answers with a later batch")
-	w.source = func() error { return errRefused }
+	require.True(t, gone, "the source responds with a later batch")
+	w.source = func() error { return errRejected }
 	_, gone, err = r.reader.reload(t.Context(), 7)
-	require.Equal(t, []any{false, errRefused}, []any{gone, err})
+	require.Equal(t, []any{false, errRejected}, []any{gone, err})
 }
 
 func TestTheReaderNeverTakesABatchTwice(t *testing.T) {
@@ -183,7 +183,7 @@ func TestARefillAdmitsOnlyTheBatchThatWasSpilled(t *testing.T) {
 	r := w.idleRunner(config())
 	r.spill.count, r.spill.byKey[7], r.reader.after = 2, &fifo[uint64]{items: []uint64{1, 3}}, 3
 	r.cfg.Resolved = func(_, last uint64) bool { return last < 3 }
-	r.onRefill(&readDone{spillKey: 7, err: errRefused})
+	r.onRefill(&readDone{spillKey: 7, err: errRejected})
 	require.Equal(t, 2, r.spill.count, "a failed read forgets nothing while the last batch is pending")
 	r.onRefill(&readDone{spillKey: 7, c: w.batches[2]})
 	require.Zero(t, r.waiting, "the first was resolved meanwhile")
@@ -196,11 +196,11 @@ func TestAnOutageGivesUpOnlyWhatHasWaitedForAWholeTTL(t *testing.T) {
 		const ttl = time.Hour
 		r, now := newHarness(t).idleRunner(config()), time.Now()
 		old, recent := now.Add(-ttl), now.Add(1-ttl)
-		r.push().outage.marks = []mark{{old, 10}, {recent, 20}}
+		r.push().outage.samples = []backlogSample{{old, 10}, {recent, 20}}
 		for name, c := range map[string]struct {
-			bs   trackedBatch
-			open time.Time
-			want bool
+			batch trackedBatch
+			open  time.Time
+			want  bool
 		}{
 			"its own failure":             {trackedBatch{last: 30, pushed: pushRecord{failedHere: true}, firstFailed: old}, now, true},
 			"a recent failure":            {trackedBatch{last: 30, pushed: pushRecord{failedHere: true}, firstFailed: recent}, now, false},
@@ -211,20 +211,20 @@ func TestAnOutageGivesUpOnlyWhatHasWaitedForAWholeTTL(t *testing.T) {
 			"a recent last event":         {trackedBatch{first: 10, last: 11}, old, false},
 			"parked":                      {trackedBatch{last: 10, pushed: pushRecord{failedHere: true}, firstFailed: old, keys: []uint64{1}}, old, false},
 		} {
-			require.Equal(t, c.want, r.push().outlived(&c.bs, c.open, now, ttl), name)
+			require.Equal(t, c.want, r.push().expiredInOutage(&c.batch, c.open, now, ttl), name)
 		}
 	})
 }
 
 func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 	for name, change := range map[string]func(*runner){
-		"":              func(*runner) {},
-		"at most once":  func(r *runner) { r.cfg.Semantics = spec.AtMostOnce },
-		"none failed":   func(r *runner) { r.push().anyFailed = false },
-		"no lease":      func(r *runner) { r.leaseLost = true },
-		"stopping":      func(r *runner) { r.stop.stopping = true },
-		"a held volume": func(r *runner) { r.letters.held = true },
-		"no free slot":  func(r *runner) { r.slots.used = r.slots.size },
+		"":                 func(*runner) {},
+		"at most once":     func(r *runner) { r.cfg.Semantics = spec.AtMostOnce },
+		"none failed":      func(r *runner) { r.push().anyFailed = false },
+		"no lease":         func(r *runner) { r.leaseLost = true },
+		"stopping":         func(r *runner) { r.stop.stopping = true },
+		"a blocked volume": func(r *runner) { r.letters.blocked = true },
+		"no free slot":     func(r *runner) { r.slots.used = r.slots.size },
 		"a closed breaker": func(r *runner) {
 			r.setTarget(NewTarget(r.cfg, nil, r.deps.Lease, nil))
 		},
@@ -236,15 +236,15 @@ func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 				w.add(1)
 				r := w.idleRunner(config())
 				r.admit(w.batches[0])
-				bs := r.admitted.front()
-				r.push().anyFailed, bs.pushed.failedHere, bs.firstFailed = true, true, time.Now().Add(-time.Hour)
+				batch := r.admitted.front()
+				r.push().anyFailed, batch.pushed.failedHere, batch.firstFailed = true, true, time.Now().Add(-time.Hour)
 				r.cfg.Overfull = func() bool { return true }
 				for !r.deps.Target.Status().Open {
 					tell(r.deps.Target, transient())
 				}
 				change(r)
 				giveUp(r.push(), time.Now())
-				require.Equal(t, name == "", bs.phase == phaseGivingUp, name)
+				require.Equal(t, name == "", batch.phase == phaseGivingUp, name)
 				r.attempts.Close()
 				require.Empty(t, w.order())
 			})
@@ -258,14 +258,14 @@ func TestAFailedWriteOrProposalKeepsEverythingInOrder(t *testing.T) {
 		r := w.idleRunner(config())
 		for i := range 4 {
 			w.add(1)
-			bs := r.track(&w.batches[i], w.batches[i].Deliveries)
-			r.letters.add(bs, delivery.Dead, delivery.ClassPermanent, "no", bs.newOutcome(time.Now()))
+			batch := r.track(&w.batches[i], w.batches[i].Deliveries)
+			r.letters.add(batch, delivery.Dead, delivery.ClassPermanent, "no", batch.newOutcome(time.Now()))
 			if i == 2 {
 				r.letters.flush(t.Context(), time.Now())
 			}
 		}
 		<-r.letters.done
-		r.onWritten(errRefused)
+		r.onWritten(errRejected)
 		require.True(t, r.outbox.empty())
 		for r.letters.unwritten() > 0 {
 			time.Sleep(time.Second)
@@ -336,16 +336,16 @@ func TestAMemberOfAJoinIsDeliveredOnlyIfAllItsEventsAre(t *testing.T) {
 			for _, class := range []delivery.Class{delivery.ClassTransient, delivery.ClassPermanent} {
 				w, j := newHarness(t), new(join)
 				r := w.idleRunner(joinConfig(order))
-				d := attemptDone{sent: target.Sent{Fate: target.Answered, Result: Result{Class: class, Failures: map[uint64]sink.Failure{failed: {Class: class}}}}}
+				d := attemptDone{sent: target.Sent{Fate: target.Responded, Result: Result{Class: class, Failures: map[uint64]sink.Failure{failed: {Class: class}}}}}
 				for i := range 3 {
 					w.add(3, 1)
 					j.members, d.payloads = append(j.members, r.track(&w.batches[i], w.batches[i].Deliveries)), append(d.payloads, w.batches[i].Deliveries)
 				}
-				r.push().shareAnswer(j, &d)
-				require.True(t, j.members[0].pushed.early.OK)
-				require.False(t, j.members[1].pushed.early.OK)
+				r.push().shareResponse(j, &d)
+				require.True(t, j.members[0].pushed.joinResult.OK)
+				require.False(t, j.members[1].pushed.joinResult.OK)
 				heldBack := order != spec.OrderNone && class == delivery.ClassTransient
-				require.Equal(t, heldBack, j.members[2].pushed.early == nil, "order %s, event %d, %s", order, failed, class)
+				require.Equal(t, heldBack, j.members[2].pushed.joinResult == nil, "order %s, event %d, %s", order, failed, class)
 			}
 		}
 	}
@@ -364,11 +364,11 @@ func TestAJoinSendsNothingIfAnyMemberCannotBeReloaded(t *testing.T) {
 		if gone {
 			w.resolved[1] = delivery.Dead
 		} else {
-			w.source = func() error { w.source = nil; return errRefused }
+			w.source = func() error { w.source = nil; return errRejected }
 		}
 		d := r.push().sendJoin(j, make([][]Delivery, len(j.members)))
 		require.Empty(t, w.order())
-		require.False(t, d.answersMembers())
+		require.False(t, d.concernsMembers())
 	}
 }
 
@@ -402,13 +402,13 @@ func TestAReplayWaitsForEachOfItsLanesAndIsBlockedByAny(t *testing.T) {
 }
 
 func TestAScanLeavesABatchAloneIfAnyOfItsLettersIsNotDue(t *testing.T) {
-	for name, edit := range map[string]func(*grave){
-		"without replays left": func(l *grave) { l.Redeliveries = 5 },
-		"claimed":              func(l *grave) { l.Claimed = true },
-		"newer than the scan":  func(l *grave) { l.Stamp = time.Now().UnixNano() + 1 },
+	for name, edit := range map[string]func(*storedLetter){
+		"without replays left": func(l *storedLetter) { l.Redeliveries = 5 },
+		"claimed":              func(l *storedLetter) { l.Claimed = true },
+		"newer than the scan":  func(l *storedLetter) { l.Stamp = time.Now().UnixNano() + 1 },
 	} {
 		for seq := 1; seq <= 3; seq++ {
-			withBatchOfLetters(t, nil, func(t *testing.T, _ *harness, g *troubled, r *Replayer) {
+			withBatchOfLetters(t, nil, func(t *testing.T, _ *harness, g *faultyLetters, r *Replayer) {
 				g.change(edit, seq)
 				r.scan(t.Context(), 0)
 				require.Zero(t, g.claims, "letter %d is %s", seq, name)
@@ -418,7 +418,7 @@ func TestAScanLeavesABatchAloneIfAnyOfItsLettersIsNotDue(t *testing.T) {
 }
 
 func TestAScheduledReplayCommitsWhatArrivedAlsoDuringAnOutage(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		busy := sink.Failure{Class: delivery.ClassTransient}
 		w.deliver = result(Result{Class: busy.Class, Status: 429, Failures: map[uint64]sink.Failure{1: busy, 3: busy}})
 		r.scan(t.Context(), 0)
@@ -428,7 +428,7 @@ func TestAScheduledReplayCommitsWhatArrivedAlsoDuringAnOutage(t *testing.T) {
 }
 
 func TestAReplayCommitsNothingForALetterThatItLeftOut(t *testing.T) {
-	withBatchOfLetters(t, choices(Choice{}, Choice{Refusal: "no"}, Choice{}), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, choices(Choice{}, Choice{Rejection: "no"}, Choice{}), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		w.deliver = func(_ context.Context, b *Batch) Result {
 			return Result{OK: b.Replay && b.Part && b.First == 1 && b.Last == 3}
 		}
@@ -438,7 +438,7 @@ func TestAReplayCommitsNothingForALetterThatItLeftOut(t *testing.T) {
 }
 
 func TestACopyReportsEachLetterAndLeavesNoTrace(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassPermanent}}})
 		all, err := r.ReplayTo(t.Context(), Receiver{Name: "other", Copy: true, Target: w.target(config())}, operator, []string{"id1", "id2", "id3"}, false)
 		require.NoError(t, err)
@@ -454,7 +454,7 @@ func TestOnlyALetterThatStaysOpenBlocksItsLaneInAReplay(t *testing.T) {
 	} {
 		g := replayGroup{report: func(ReplayStatus) {}}
 		for _, s := range []ReplayState{ReplayDelivered, state, ReplayDelivered} {
-			g.answer(ReplayStatus{State: s})
+			g.respond(ReplayStatus{State: s})
 		}
 		require.Equal(t, blocks, g.undelivered != "", state)
 	}

@@ -33,7 +33,7 @@ type harness struct {
 
 	journal  []string
 	outcomes []Outcome
-	propose  func(outcomes []Outcome) error // before they are applied; an error refuses them
+	propose  func(outcomes []Outcome) error // before they are applied; an error rejects them
 
 	letters []DeadLetter
 	write   func() error
@@ -45,8 +45,8 @@ type harness struct {
 	sends   []send
 	began   time.Time
 
-	control *Control // for one Run, or nil
-	room    *Room    // or nil
+	control  *Control  // for one Run, or nil
+	capacity *Capacity // or nil
 	// forgetful leaves journal, outcomes and sends empty, for long runs.
 	forgetful bool
 }
@@ -247,17 +247,17 @@ func (w *harness) targetWithoutBreaker(cfg Config) *target.Target {
 	return target.New(w, w, target.Config{Emitter: cfg.Emitter, BreakerFailures: 1 << 20})
 }
 
-// tell passes an answer to the throttle, as if a manual replay had received it.
+// tell passes a response to the throttle, as if a manual replay had received it.
 func tell(to *target.Target, res Result) {
 	permit, _ := to.Admit(time.Now(), target.Request{Kind: target.Manual})
-	permit.End(time.Now(), target.Sent{Result: res, Fate: target.Answered})
+	permit.End(time.Now(), target.Sent{Result: res, Fate: target.Responded})
 }
 
 func (w *harness) startTo(cfg Config, to *target.Target) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control, Room: w.room})
+		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control, Capacity: w.capacity})
 	}()
 	return func() error {
 		cancel()
@@ -265,7 +265,7 @@ func (w *harness) startTo(cfg Config, to *target.Target) (stop func() error) {
 	}
 }
 
-// result returns a deliver func with a fixed answer.
+// result returns a deliver func with a fixed response.
 func result(r Result) func(context.Context, *Batch) Result {
 	return func(context.Context, *Batch) Result { return r }
 }
@@ -328,7 +328,7 @@ func firstArrivals(ids []string) (out []string) {
 	return out
 }
 
-var errRefused = errors.New("refused")
+var errRejected = errors.New("rejected")
 
 func noError(t *testing.T, stop func() error) {
 	t.Helper()

@@ -48,7 +48,7 @@ func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
 	})
 }
 
-func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
+func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
@@ -101,11 +101,11 @@ func TestWindowBoundsTheReadAhead(t *testing.T) {
 	})
 }
 
-// The state machine refuses a whole report if one outcome begins beyond the window. It would refuse every retry too, so
+// The state machine rejects a whole report if one outcome begins beyond the window. It would reject every retry too, so
 // the deliveries that hold the window could never be resolved.
 func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 	const window = 55
-	refuse := func(w *harness) func([]Outcome) error {
+	reject := func(w *harness) func([]Outcome) error {
 		return func(outcomes []Outcome) error {
 			low := uint64(0)
 			for w.resolved[low+1] != 0 {
@@ -136,7 +136,7 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 					}
 					return Result{OK: true}
 				}
-				w.propose = refuse(w)
+				w.propose = reject(w)
 				for range 20 {
 					w.add(10)
 				}

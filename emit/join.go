@@ -9,12 +9,12 @@ import (
 	"penstock/internal/spec"
 )
 
-// join is one attempt at several batches, for a sink that recognises repeats event by event (X01).
+// join is one attempt at several batches, for a sink that recognises duplicates event by event.
 //
 // Batches close by arrival time, so a slow trickle makes small ones, and a distant destination takes only a few attempts
 // a second. So the batch whose turn it is, the leader, takes others along, up to the limits of one batch. They are those
 // that wait in its queue, and those that wait in a lane only for other members. The attempt has the leader's slot and
-// permit. Afterwards each member gets its own part of the answer, as if it had been sent alone.
+// permit. Afterwards each member gets its own part of the response, as if it had been sent alone.
 //
 // A failure counts only against the batch that has caused it. If the whole attempt fails, nobody knows which that is.
 // Then all members wait again, the leader goes alone, and joins start small and double with each success.
@@ -23,9 +23,9 @@ type join struct {
 	members []*trackedBatch // in log order, with the leader
 }
 
-// events returns the number of events in bs, or more if its payload is dropped.
-func (bs *trackedBatch) events() int {
-	return cmp.Or(len(bs.deliveries), int(bs.last-bs.first+1))
+// events returns the number of events in the batch, or more if its payload is dropped.
+func (batch *trackedBatch) events() int {
+	return cmp.Or(len(batch.deliveries), int(batch.last-batch.first+1))
 }
 
 // fillsJoin reports whether more batches should be read, so that the next attempt is full.
@@ -52,9 +52,9 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 	behind := p.run.lanes.walk()
 	events := p.cfg.Emitter.Batch.Events
 	bytes := cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
-	fits := func(bs *trackedBatch) bool {
-		return len(j.members) < p.joinLimit && bs.events() <= events && bs.bytes <= bytes && !p.run.exceedsMemory(bs) &&
-			!bs.pushed.alone && bs.pushed.early == nil && (bs.keys == nil || bs.attempts == 0)
+	fits := func(batch *trackedBatch) bool {
+		return len(j.members) < p.joinLimit && batch.events() <= events && batch.bytes <= bytes && !p.run.exceedsMemory(batch) &&
+			!batch.pushed.alone && batch.pushed.joinResult == nil && (batch.keys == nil || batch.attempts == 0)
 	}
 	for next := leader; next != nil; {
 		j.members = append(j.members, next)
@@ -77,8 +77,8 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 // launchJoin is launch for several batches.
 func (p *push) launchJoin(j *join) {
 	payloads := make([][]Delivery, len(j.members))
-	for i, bs := range j.members {
-		payloads[i] = bs.deliveries
+	for i, batch := range j.members {
+		payloads[i] = batch.deliveries
 	}
 	p.run.background(func() func() {
 		d := p.sendJoin(j, payloads)
@@ -88,7 +88,7 @@ func (p *push) launchJoin(j *join) {
 
 // sendJoin runs outside the loop. It reloads the payloads that are nil, and sends nothing if one cannot be loaded.
 func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
-	d := attemptDone{bs: j.leader, join: j, payloads: payloads}
+	d := attemptDone{batch: j.leader, join: j, payloads: payloads}
 	for i := range payloads {
 		if payloads[i] == nil {
 			payloads[i], d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, j.members[i].first)
@@ -103,19 +103,19 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 	return d
 }
 
-// onJoin acts on the result of a join. Its slot is free already.
+// onJoin handles the result of a join. Its slot is free already.
 func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 	var free []*trackedBatch
-	for _, bs := range j.members {
-		p.run.memory.unreserve(bs)
-		if bs.blocked == 0 {
-			free = append(free, bs)
+	for _, batch := range j.members {
+		p.run.memory.unreserve(batch)
+		if batch.blocked == 0 {
+			free = append(free, batch)
 		}
 	}
-	if d.answersMembers() {
-		p.shareAnswer(j, d)
+	if d.concernsMembers() {
+		p.shareResponse(j, d)
 	} else {
-		if d.sent.Fate == target.Answered {
+		if d.sent.Fate == target.Responded {
 			res := d.sent.Result
 			res.Reason = oneLine(res.Reason)
 			p.failures.failed(&res)
@@ -124,19 +124,19 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 		p.joinLimit = 1
 	}
 	var again []*trackedBatch
-	for _, bs := range free {
-		if !p.takeEarly(bs, now) {
-			again = append(again, bs)
+	for _, batch := range free {
+		if !p.applyJoinResult(batch, now) {
+			again = append(again, batch)
 		}
 	}
-	for _, bs := range slices.Backward(again) {
-		p.schedule.queue(queueOf(bs)).pushFront(bs)
+	for _, batch := range slices.Backward(again) {
+		p.schedule.queue(queueOf(batch)).pushFront(batch)
 	}
 }
 
-// answersMembers reports whether the result says something about each member.
-func (d *attemptDone) answersMembers() bool {
-	if d.sent.Fate != target.Answered || !d.sent.OK && d.sent.Failures == nil {
+// concernsMembers reports whether the result says something about each member.
+func (d *attemptDone) concernsMembers() bool {
+	if d.sent.Fate != target.Responded || !d.sent.OK && d.sent.Failures == nil {
 		return false
 	}
 	for _, payload := range d.payloads {
@@ -149,37 +149,38 @@ func (d *attemptDone) answersMembers() bool {
 	return false
 }
 
-// shareAnswer gives each member its part of the answer. In an ordered channel, the sink has not tried the events behind
-// one that must be tried again. Their batches get no answer, and so spend no attempt.
-func (p *push) shareAnswer(j *join, d *attemptDone) {
-	for i, bs := range j.members {
+// shareResponse gives each member its part of the response. In an ordered channel, the sink has not tried the events behind
+// one that must be tried again. Their batches get no response, and so spend no attempt.
+func (p *push) shareResponse(j *join, d *attemptDone) {
+	for i, batch := range j.members {
 		own := d.sent
 		delivered := true
 		retried := false
 		for _, res := range d.sent.Runs(d.payloads[i]) {
 			if !res.OK {
 				delivered = false
-				retried = retried || !p.isFinal(bs, res.Class)
+				retried = retried || !p.isFinal(batch, res.Class)
 			}
 		}
 		if delivered {
 			own.Result = Result{OK: true}
 		}
-		p.run.memory.load(bs, d.payloads[i])
-		bs.pushed.early = &own
+		p.run.memory.load(batch, d.payloads[i])
+		batch.pushed.joinResult = &own
 		if retried && p.cfg.Order != spec.OrderNone {
 			return
 		}
 	}
 }
 
-// takeEarly acts on the answer that bs got in a join, and reports whether it has one. bs must be at the head of its lanes.
-func (p *push) takeEarly(bs *trackedBatch, now time.Time) bool {
-	sent := bs.pushed.early
+// applyJoinResult handles the response that the batch got in a join, and reports whether it has one. The batch must
+// be at the head of its lanes.
+func (p *push) applyJoinResult(batch *trackedBatch, now time.Time) bool {
+	sent := batch.pushed.joinResult
 	if sent == nil {
 		return false
 	}
-	bs.pushed.early = nil
-	p.onSent(bs, sent, now)
+	batch.pushed.joinResult = nil
+	p.onSent(batch, sent, now)
 	return true
 }

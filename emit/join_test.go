@@ -29,13 +29,13 @@ func joinConfig(order spec.Order) Config {
 }
 
 // distant makes one transaction at a time, in 200 ms, as Kafka does with a round trip of 80 ms.
-func distant(answer func(*Batch) Result) func(context.Context, *Batch) Result {
+func distant(response func(*Batch) Result) func(context.Context, *Batch) Result {
 	turn := make(chan struct{}, 1)
 	return func(_ context.Context, b *Batch) Result {
 		turn <- struct{}{}
 		defer func() { <-turn }()
 		time.Sleep(200 * time.Millisecond)
-		return answer(b)
+		return response(b)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestAnEventThatFailsWholeAttemptsCostsOnlyItsOwnBatch(t *testing.T) {
 }
 
 // moody is a destination that fails at random, and follows the protocol of plugins. Events whose number is a multiple
-// of 37 are always refused.
+// of 37 are always rejected.
 type moody struct {
 	*harness
 	dice    *dice
@@ -165,7 +165,7 @@ func (m *moody) Deliver(_ context.Context, b *Batch) Result {
 		}
 	}
 	switch {
-	case m.dice.roll(15) == 0: // the answer is lost
+	case m.dice.roll(15) == 0: // the response is lost
 		return transient()
 	case len(failures) > 0:
 		return Result{Class: delivery.ClassTransient, Failures: failures}

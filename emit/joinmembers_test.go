@@ -33,8 +33,8 @@ func (r *runner) attemptOnce() {
 
 func TestAJoinTakesBatchesAlongUpToEachOfItsLimits(t *testing.T) {
 	drop := func(r *runner) {
-		for _, bs := range r.admitted.all() {
-			r.memory.unload(bs)
+		for _, batch := range r.admitted.all() {
+			r.memory.unload(batch)
 		}
 	}
 	for name, c := range map[string]struct {
@@ -73,16 +73,16 @@ func TestAJoinThatFailsWholeCostsNoAttemptAndJoinsStartSmallAgain(t *testing.T) 
 	for seq := range uint64(5) {
 		each[seq+1] = sink.Failure{Class: delivery.ClassTransient}
 	}
-	for _, answer := range []Result{
+	for _, response := range []Result{
 		{Class: delivery.ClassPermanent, Reason: "not\nnow"}, {Failures: each, Reason: "not\nnow"}, {NotMade: true, Reason: "not now"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
 			r := w.joining(spec.OrderNone)
-			w.deliver = result(answer)
+			w.deliver = result(response)
 			r.attemptOnce()
 			require.Zero(t, r.outbox.uncommitted()+r.letters.unwritten()+r.push().deferred())
-			require.Equal(t, !answer.NotMade, r.inspect(1, 1).LastFailure == "not now")
+			require.Equal(t, !response.NotMade, r.inspect(1, 1).LastFailure == "not now")
 			w.deliver = result(Result{OK: true})
 			for i, want := range [][]uint64{{1}, {2, 3}, {4, 5}} {
 				r.attemptOnce()
@@ -97,11 +97,11 @@ func TestAJoinHasItsEventsInLogOrderAndReadsNoneAgainThatAreInMemory(t *testing.
 		w := newHarness(t)
 		r := w.joining(spec.OrderNone)
 		r.push().schedule.firstAttempts.push(r.push().schedule.firstAttempts.pop())
-		w.source = func() error { return errRefused }
+		w.source = func() error { return errRejected }
 		w.deliver = result(Result{Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}, 4: {Class: delivery.ClassTransient}}})
 		r.attemptOnce()
 		require.Equal(t, []uint64{1, 2, 3, 4, 5}, w.sentSeqs())
-		require.Equal(t, 16, r.push().joinLimit, "an answer for each event lets joins grow")
+		require.Equal(t, 16, r.push().joinLimit, "a response for each event lets joins grow")
 		require.Equal(t, 2000, r.memory.loaded, "delivered events free their memory before the commit")
 		time.Sleep(time.Second)
 		r.push().schedule.promoteDue(time.Now())

@@ -24,23 +24,23 @@ func newLanes(order spec.Order) *lanes {
 	return &lanes{order: order, byKey: map[uint64][]*trackedBatch{}}
 }
 
-// enter appends bs to its lanes and reports whether it may be sent immediately.
-func (l *lanes) enter(bs *trackedBatch) bool {
-	bs.keys = LaneKeys(l.order, bs.deliveries)
-	for _, k := range bs.keys {
+// enter appends the batch to its lanes and reports whether it may be sent immediately.
+func (l *lanes) enter(batch *trackedBatch) bool {
+	batch.keys = LaneKeys(l.order, batch.deliveries)
+	for _, k := range batch.keys {
 		if len(l.byKey[k]) > 0 {
-			bs.blocked++
+			batch.blocked++
 		}
-		l.byKey[k] = append(l.byKey[k], bs)
+		l.byKey[k] = append(l.byKey[k], batch)
 	}
-	return bs.blocked == 0
+	return batch.blocked == 0
 }
 
-// leave removes bs from its lanes and returns the batches that this unblocks. bs is at their heads, unless a worker has
-// leased it before the channel became ordered.
-func (l *lanes) leave(bs *trackedBatch) (free []*trackedBatch) {
-	for _, k := range bs.keys {
-		if i := slices.Index(l.byKey[k], bs); i > 0 {
+// leave removes the batch from its lanes and returns the batches that this unblocks. It is at their heads, unless a
+// worker has leased it before the channel became ordered.
+func (l *lanes) leave(batch *trackedBatch) (free []*trackedBatch) {
+	for _, k := range batch.keys {
+		if i := slices.Index(l.byKey[k], batch); i > 0 {
 			l.byKey[k] = slices.Delete(l.byKey[k], i, i+1)
 			continue
 		}
@@ -55,14 +55,14 @@ func (l *lanes) leave(bs *trackedBatch) (free []*trackedBatch) {
 			free = append(free, rest[0])
 		}
 	}
-	bs.keys = nil
+	batch.keys = nil
 	return free
 }
 
-// before returns the oldest batch that blocks one of the lanes of bs, or nil.
-func (l *lanes) before(bs *trackedBatch) (oldest *trackedBatch) {
-	first := bs.first
-	for _, k := range bs.keys {
+// before returns the oldest batch that blocks a lane of this one, or nil.
+func (l *lanes) before(batch *trackedBatch) (oldest *trackedBatch) {
+	first := batch.first
+	for _, k := range batch.keys {
 		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {
 			oldest = lane[0]
 			first = lane[0].first
@@ -83,9 +83,9 @@ func (l *lanes) walk() *walk {
 	return &walk{lanes: l, passed: map[uint64]int{}, cleared: map[*trackedBatch]int{}}
 }
 
-// after lets bs leave, which must be free, and returns a free batch that take accepts, or nil.
-func (w *walk) after(bs *trackedBatch, take func(*trackedBatch) bool) *trackedBatch {
-	for _, k := range bs.keys {
+// after lets a free batch leave, and returns another free one that take accepts, or nil.
+func (w *walk) after(batch *trackedBatch, take func(*trackedBatch) bool) *trackedBatch {
+	for _, k := range batch.keys {
 		w.passed[k]++
 		if rest := w.lanes.byKey[k][w.passed[k]:]; len(rest) > 0 {
 			w.cleared[rest[0]]++

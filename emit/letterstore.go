@@ -26,7 +26,7 @@ type OpenLetter struct {
 // LetterStore gives a Replayer access to one emitter's dead letters in the replicated state and the log.
 type LetterStore interface {
 	// Replayable returns up to limit letters with Seq > after that qualify for a scheduled replay: not
-	// poison, and below max_retries. It includes claimed letters, because they hold their lanes.
+	// poison, and below max_retries. It includes claimed letters, because they block their lanes.
 	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
 	// Stamp returns the cluster's time of the last applied entry.
 	Stamp() int64
@@ -39,7 +39,7 @@ type LetterStore interface {
 	// Load reads the deliveries of letters, in their order.
 	Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error)
 	// Claim commits a reservation of the letters. It returns LetterOpen for each one reserved, and otherwise
-	// the reason. Repeating a claim is safe. After any error but ErrStaleEpoch, the claim may or may not have
+	// the reason. Retrying a claim is safe. After any error but ErrStaleEpoch, the claim may or may not have
 	// been committed.
 	Claim(ctx context.Context, claim Claim, seqs []uint64) ([]delivery.LetterState, error)
 	// Release gives up the claim on letters that were not attempted.

@@ -22,13 +22,13 @@ type letterWriter struct {
 	notBefore time.Time
 	failures  int    // in a row
 	limit     int    // batches per write after a failed one; 0 for no limit
-	cause     string // of the hold
-	held      bool   // the emitter starts nothing until a write succeeds (K8)
+	cause     string // why it is blocked
+	blocked   bool   // the emitter starts nothing until a write succeeds
 }
 
 // unwrittenLetter is a batch that was given up and whose records are not on disk yet.
 type unwrittenLetter struct {
-	bs      *trackedBatch
+	batch   *trackedBatch
 	kind    delivery.Kind
 	outcome Outcome
 	cause   string
@@ -38,18 +38,18 @@ func newLetterWriter(cfg *Config, volume DeadLetterWriter, log *slog.Logger) *le
 	return &letterWriter{cfg: cfg, volume: volume, log: log, done: make(chan error, 1)}
 }
 
-// add gives up on bs. Its outcome is proposed only after the records are on disk (I8).
-func (w *letterWriter) add(bs *trackedBatch, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+// add gives up on the batch. Its outcome is proposed only after the records are on disk (I8).
+func (w *letterWriter) add(batch *trackedBatch, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
 	out.Class = class
 	if out.Reason == "" {
 		out.Reason = cause
 	}
 	failure := delivery.Attempt{Class: class, Status: out.Status, Reason: out.Reason}
-	if n := len(bs.history); n > 0 && bs.history[n-1].Reason == out.Reason {
-		failure.Body = bs.history[n-1].Body
+	if n := len(batch.history); n > 0 && batch.history[n-1].Reason == out.Reason {
+		failure.Body = batch.history[n-1].Body
 	}
 	out.Fingerprint = delivery.FingerprintOf(failure)
-	w.queued = append(w.queued, unwrittenLetter{bs: bs, kind: kind, outcome: out, cause: cause})
+	w.queued = append(w.queued, unwrittenLetter{batch: batch, kind: kind, outcome: out, cause: cause})
 }
 
 // unwritten returns the number of batches that are queued or being written.
@@ -57,7 +57,7 @@ func (w *letterWriter) unwritten() int { return len(w.queued) + len(w.writing) }
 
 // blocks reports whether the emitter must start no reads and attempts, because the volume fails or lags.
 func (w *letterWriter) blocks() bool {
-	return w.held || w.unwritten() >= max(64, 2*w.cfg.Emitter.Concurrency)
+	return w.blocked || w.unwritten() >= max(64, 2*w.cfg.Emitter.Concurrency)
 }
 
 // due returns the time of the next write. ok is false if nothing is queued or a write is running.
@@ -92,18 +92,18 @@ func (w *letterWriter) take() []unwrittenLetter {
 	return letters
 }
 
-// succeeded ends a hold.
+// succeeded unblocks the emitter.
 func (w *letterWriter) succeeded() {
-	if w.held {
+	if w.blocked {
 		w.log.Info("dead letters can be written again; emitter resumed")
 	}
-	w.held = false
+	w.blocked = false
 	w.cause = ""
 	w.failures = 0
 	w.notBefore = time.Time{}
 }
 
-// failed queues the letters again and holds the emitter, if there are any. Their deliveries stay pending (K8).
+// failed queues the letters again and blocks the emitter, if there are any. Their deliveries stay pending.
 func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
 	if len(letters) == 0 {
 		return
@@ -112,16 +112,16 @@ func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
 	w.limit = max(1, len(letters)/2) // together they may be larger than the whole volume
 	w.failures++
 	w.notBefore = time.Now().Add(pause(250*time.Millisecond, 5*time.Second, w.failures))
-	if !w.held {
-		w.log.Error("cannot write dead letters; emitter is held", "error", err)
+	if !w.blocked {
+		w.log.Error("cannot write dead letters; emitter is blocked", "error", err)
 	}
-	w.held = true
+	w.blocked = true
 	w.cause = err.Error()
 }
 
 // abandon removes and returns the queued letters if the volume fails.
 func (w *letterWriter) abandon() (letters []unwrittenLetter) {
-	if w.held {
+	if w.blocked {
 		letters = w.queued
 		w.queued = nil
 	}
@@ -129,16 +129,16 @@ func (w *letterWriter) abandon() (letters []unwrittenLetter) {
 }
 
 func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
-	for _, d := range l.bs.deliveries {
+	for _, d := range l.batch.deliveries {
 		records = append(records, DeadLetter{
 			Channel: w.cfg.Channel, Emitter: w.cfg.Emitter.Name,
 			EmitterRef: w.cfg.EmitterRef,
 			Node:       w.cfg.Node, Epoch: w.cfg.Epoch,
-			BatchID: l.bs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
+			BatchID: l.batch.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
 			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
 			Cause: l.cause, Reason: l.outcome.Reason,
-			Attempts: l.bs.attempts, History: l.bs.history,
-			FirstFailed: l.bs.firstFailed, LastFailed: l.bs.lastFailed, At: l.outcome.At,
+			Attempts: l.batch.attempts, History: l.batch.history,
+			FirstFailed: l.batch.firstFailed, LastFailed: l.batch.lastFailed, At: l.outcome.At,
 			Limits: delivery.Limits{
 				TTL:         time.Duration(w.cfg.Emitter.Retry.TTL),
 				MaxAttempts: w.cfg.Emitter.Retry.MaxAttempts,

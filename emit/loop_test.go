@@ -53,7 +53,7 @@ func TestAnEmitterNoticesEveryLossOfItsLeaseAtOnce(t *testing.T) {
 		for range 3 {
 			time.Sleep(110 * time.Millisecond)
 			w.setLease(false)
-			require.NotEmpty(t, w.statusAt(0).Held)
+			require.NotEmpty(t, w.statusAt(0).Blocked)
 			w.setLease(true)
 		}
 	})

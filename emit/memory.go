@@ -20,40 +20,40 @@ func (m *memory) fits(n int) bool { return m.loaded+m.reloading+n <= m.limit }
 
 func (m *memory) full() bool { return !m.fits(1) }
 
-// load gives bs its payload, unless it has one.
-func (m *memory) load(bs *trackedBatch, deliveries []Delivery) {
-	if bs.deliveries == nil {
-		bs.deliveries = deliveries
-		bs.bytes = weight(deliveries)
-		m.loaded += bs.bytes
+// load gives the batch its payload, unless it has one.
+func (m *memory) load(batch *trackedBatch, deliveries []Delivery) {
+	if batch.deliveries == nil {
+		batch.deliveries = deliveries
+		batch.bytes = weight(deliveries)
+		m.loaded += batch.bytes
 	}
 }
 
-func (m *memory) unload(bs *trackedBatch) {
-	if bs.deliveries != nil {
-		m.loaded -= bs.bytes
-		bs.deliveries = nil
+func (m *memory) unload(batch *trackedBatch) {
+	if batch.deliveries != nil {
+		m.loaded -= batch.bytes
+		batch.deliveries = nil
 	}
 }
 
 // shed drops a waiting batch's payload if over half the memory is in use. It is reloaded later.
-func (m *memory) shed(bs *trackedBatch) {
+func (m *memory) shed(batch *trackedBatch) {
 	if m.loaded > m.limit/2 {
-		m.unload(bs)
+		m.unload(batch)
 	}
 }
 
 // reserve accounts for a payload that is about to be reloaded, until unreserve.
-func (m *memory) reserve(bs *trackedBatch) {
-	if bs.deliveries == nil {
-		bs.reserved = bs.bytes
-		m.reloading += bs.reserved
+func (m *memory) reserve(batch *trackedBatch) {
+	if batch.deliveries == nil {
+		batch.reserved = batch.bytes
+		m.reloading += batch.reserved
 	}
 }
 
-func (m *memory) unreserve(bs *trackedBatch) {
-	m.reloading -= bs.reserved
-	bs.reserved = 0
+func (m *memory) unreserve(batch *trackedBatch) {
+	m.reloading -= batch.reserved
+	batch.reserved = 0
 }
 
 // historyKept bounds the attempts that are remembered for a dead letter.
@@ -61,31 +61,31 @@ const historyKept = 8
 
 // remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
 // attempt is kept, without the response body.
-func (m *memory) remember(bs *trackedBatch, out Outcome, body foreign.Text) {
+func (m *memory) remember(batch *trackedBatch, out Outcome, body foreign.Text) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if m.remembered > m.limit/2 {
-		m.forget(bs)
+		m.forget(batch)
 		a.Body = foreign.Text{}
 	}
-	if len(bs.history) == historyKept {
-		m.remembered -= attemptBytes(bs.history[0])
-		bs.history = slices.Delete(bs.history, 0, 1)
+	if len(batch.history) == historyKept {
+		m.remembered -= attemptBytes(batch.history[0])
+		batch.history = slices.Delete(batch.history, 0, 1)
 	}
 	m.remembered += attemptBytes(a)
-	bs.history = append(bs.history, a)
+	batch.history = append(batch.history, a)
 }
 
-func (m *memory) forget(bs *trackedBatch) {
-	for i := range bs.history {
-		m.remembered -= attemptBytes(bs.history[i])
+func (m *memory) forget(batch *trackedBatch) {
+	for i := range batch.history {
+		m.remembered -= attemptBytes(batch.history[i])
 	}
-	bs.history = nil
+	batch.history = nil
 }
 
-func (m *memory) forgetLatest(bs *trackedBatch) {
-	if n := len(bs.history) - 1; n >= 0 {
-		m.remembered -= attemptBytes(bs.history[n])
-		bs.history = bs.history[:n]
+func (m *memory) forgetLatest(batch *trackedBatch) {
+	if n := len(batch.history) - 1; n >= 0 {
+		m.remembered -= attemptBytes(batch.history[n])
+		batch.history = batch.history[:n]
 	}
 }
 

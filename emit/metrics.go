@@ -11,24 +11,24 @@ import (
 
 // Metrics holds the metrics of all emitters on a node. Label values never come from requests.
 type Metrics struct {
-	attempts  *target.Metrics
-	outcomes  *prometheus.CounterVec
-	latency   *prometheus.HistogramVec
-	lag       *prometheus.GaugeVec
-	inFlight  *prometheus.GaugeVec
-	waiting   *prometheus.GaugeVec
-	held      *prometheus.GaugeVec
-	parked    *prometheus.GaugeVec
-	limited   *prometheus.GaugeVec
-	pace      *prometheus.GaugeVec
-	stuck     *prometheus.GaugeVec
-	outOfRoom *prometheus.GaugeVec
-	breaker   *prometheus.GaugeVec
-	replays   *prometheus.CounterVec
-	proposals *prometheus.CounterVec
+	attempts      *target.Metrics
+	outcomes      *prometheus.CounterVec
+	latency       *prometheus.HistogramVec
+	lag           *prometheus.GaugeVec
+	inFlight      *prometheus.GaugeVec
+	waiting       *prometheus.GaugeVec
+	blocked       *prometheus.GaugeVec
+	parked        *prometheus.GaugeVec
+	limited       *prometheus.GaugeVec
+	pace          *prometheus.GaugeVec
+	stuck         *prometheus.GaugeVec
+	outOfCapacity *prometheus.GaugeVec
+	breaker       *prometheus.GaugeVec
+	replays       *prometheus.CounterVec
+	proposals     *prometheus.CounterVec
 
-	queued, queueWait, queueRepeats *prometheus.GaugeVec
-	receives                        *prometheus.CounterVec
+	queued, queueWait, queueOften *prometheus.GaugeVec
+	receives                      *prometheus.CounterVec
 }
 
 // NewMetrics registers the metrics; reg may be nil.
@@ -47,16 +47,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
 			Buckets: latencyBounds[:],
 		}, labels),
-		lag:       gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
-		inFlight:  gauge("penstock_emit_in_flight", "Running attempts."),
-		waiting:   gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
-		held:      gauge("penstock_emit_held", "1 while the emitter is held, because the node cannot write dead letters."),
-		parked:    gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
-		limited:   gauge("penstock_emit_rate_limited", "Batches that wait because their last attempt got a 429 or a Retry-After."),
-		pace:      gauge("penstock_emit_pace", "Requests per second to which 429 answers have slowed the whole emitter; 0 if they have not."),
-		stuck:     gauge("penstock_emit_oldest_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
-		breaker:   gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
-		outOfRoom: gauge("penstock_emit_out_of_room", "1 while the emitter reads no further events, because too many failing ones wait."),
+		lag:           gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
+		inFlight:      gauge("penstock_emit_in_flight", "Running attempts."),
+		waiting:       gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
+		blocked:       gauge("penstock_emit_held", "1 while the emitter is blocked, because the node cannot write dead letters."),
+		parked:        gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
+		limited:       gauge("penstock_emit_rate_limited", "Batches that wait because their last attempt got a 429 or a Retry-After."),
+		pace:          gauge("penstock_emit_pace", "Requests per second to which 429 responses have slowed the whole emitter; 0 if they have not."),
+		stuck:         gauge("penstock_emit_oldest_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
+		breaker:       gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
+		outOfCapacity: gauge("penstock_emit_out_of_room", "1 while the emitter reads no further events, because too many failing ones wait."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",
 			Help: "Replays of dead letters with a committed result: delivered, failed, filtered.",
@@ -68,16 +68,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		queued: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "penstock_emit_queue_events", Help: "Pending events of a queue, by state: waiting, leased, delayed.",
 		}, []string{"channel", "emitter", "state"}),
-		queueWait:    gauge("penstock_emit_queue_oldest_ready_seconds", "The longest time for which an event of a queue has been ready for a worker."),
-		queueRepeats: gauge("penstock_emit_queue_often_received", "Pending events of a queue that were received 100 times or more."),
+		queueWait:  gauge("penstock_emit_queue_oldest_ready_seconds", "The longest time for which an event of a queue has been ready for a worker."),
+		queueOften: gauge("penstock_emit_queue_often_received", "Pending events of a queue that were received 100 times or more."),
 		receives: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_queue_leases_total", Help: "Leases that a queue has given to workers.",
 		}, labels),
 	}
 	if reg != nil {
-		reg.MustRegister(m.queued, m.queueWait, m.queueRepeats, m.receives)
-		reg.MustRegister(m.limited, m.pace, m.stuck, m.outOfRoom)
-		reg.MustRegister(m.outcomes, m.latency, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
+		reg.MustRegister(m.queued, m.queueWait, m.queueOften, m.receives)
+		reg.MustRegister(m.limited, m.pace, m.stuck, m.outOfCapacity)
+		reg.MustRegister(m.outcomes, m.latency, m.lag, m.inFlight, m.waiting, m.blocked, m.parked, m.breaker, m.replays, m.proposals)
 	}
 	return m
 }
@@ -98,7 +98,7 @@ func (m *Metrics) Forget(channel, emitter string) {
 func (m *Metrics) forgetGauges(channel, emitter string) {
 	m.queued.DeletePartialMatch(prometheus.Labels{"channel": channel, "emitter": emitter})
 	for _, g := range []*prometheus.GaugeVec{
-		m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.outOfRoom, m.queueWait, m.queueRepeats,
+		m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.blocked, m.parked, m.breaker, m.outOfCapacity, m.queueWait, m.queueOften,
 	} {
 		g.DeleteLabelValues(channel, emitter)
 	}
@@ -140,16 +140,16 @@ func (m *meter) proposed(result string) {
 	m.m.proposals.WithLabelValues(m.channel, m.emitter, result).Inc()
 }
 
-func (m *meter) gauges(inFlight, waiting, parked int, held, open bool) {
+func (m *meter) gauges(inFlight, waiting, parked int, blocked, open bool) {
 	m.m.inFlight.WithLabelValues(m.channel, m.emitter).Set(float64(inFlight))
 	m.m.waiting.WithLabelValues(m.channel, m.emitter).Set(float64(waiting))
 	m.m.parked.WithLabelValues(m.channel, m.emitter).Set(float64(parked))
-	m.m.held.WithLabelValues(m.channel, m.emitter).Set(asFloat(held))
+	m.m.blocked.WithLabelValues(m.channel, m.emitter).Set(asFloat(blocked))
 	m.m.breaker.WithLabelValues(m.channel, m.emitter).Set(asFloat(open))
 }
 
-func (m *meter) waits(limited int, pace float64, stuck time.Duration, outOfRoom bool) {
-	m.m.outOfRoom.WithLabelValues(m.channel, m.emitter).Set(asFloat(outOfRoom))
+func (m *meter) waits(limited int, pace float64, stuck time.Duration, outOfCapacity bool) {
+	m.m.outOfCapacity.WithLabelValues(m.channel, m.emitter).Set(asFloat(outOfCapacity))
 	m.m.limited.WithLabelValues(m.channel, m.emitter).Set(float64(limited))
 	m.m.pace.WithLabelValues(m.channel, m.emitter).Set(pace)
 	m.m.stuck.WithLabelValues(m.channel, m.emitter).Set(stuck.Seconds())
@@ -170,7 +170,7 @@ func (m *meter) queue(s *QueueStatus, pending uint64) {
 		m.m.queued.WithLabelValues(m.channel, m.emitter, state).Set(float64(n))
 	}
 	m.m.queueWait.WithLabelValues(m.channel, m.emitter).Set(s.ReadyFor.Seconds())
-	m.m.queueRepeats.WithLabelValues(m.channel, m.emitter).Set(float64(s.Often))
+	m.m.queueOften.WithLabelValues(m.channel, m.emitter).Set(float64(s.Often))
 }
 
 func (m *meter) stop() { m.m.forgetGauges(m.channel, m.emitter) }

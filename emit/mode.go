@@ -22,8 +22,8 @@ type readPolicy interface {
 	delayOf(b *Batch) (delay time.Duration, ok bool)
 	// mayBeStuck reports whether the lane that begins with head may be blocked for long.
 	mayBeStuck(head *trackedBatch) bool
-	// heldUntil returns the end of the destination's rate limit on a key. listed stays true a little longer.
-	heldUntil(key uint64) (until time.Time, listed bool)
+	// throttledUntil returns the end of the destination's rate limit on a key. listed stays true a little longer.
+	throttledUntil(key uint64) (until time.Time, listed bool)
 	waiting() waitCounts
 }
 
@@ -38,21 +38,21 @@ type waitCounts struct {
 // batchSteps takes a batch from its read to the commit of its final outcome.
 type batchSteps interface {
 	// enter takes a batch that the runner has begun to track, and puts it into its lanes.
-	enter(bs *trackedBatch, prior Prior)
+	enter(batch *trackedBatch, prior Prior)
 	// unblock is called when a batch that had to wait has reached the head of all its lanes.
-	unblock(bs *trackedBatch, now time.Time)
+	unblock(batch *trackedBatch, now time.Time)
 	// start starts the attempts that are due.
 	start(now time.Time)
 	// nextStart returns when time alone makes more attempts due, or zero.
 	nextStart() time.Time
 	// everySecond does the work that nothing signals.
 	everySecond(now time.Time)
-	// writeFailed may take back dead letters that could not be written. It returns the others, which hold the emitter.
+	// writeFailed may take back dead letters that could not be written. It returns the others, which block the emitter.
 	writeFailed(letters []unwrittenLetter) (others []unwrittenLetter)
 	// committed is called when a report is in the log. After a final outcome, the mode calls runner.finish.
 	committed(rep report)
 	// forget is called by runner.finish.
-	forget(bs *trackedBatch)
+	forget(batch *trackedBatch)
 	// stop is called once, when the shutdown begins.
 	stop(now time.Time)
 }
@@ -62,7 +62,7 @@ type operatorActions interface {
 	// withdraw removes and returns the matching batches that wait for a further attempt. Running ones are not among them.
 	withdraw(match func(*trackedBatch) bool) []*trackedBatch
 	// retryNow takes back a withdrawn batch, whose operator waits for its attempt.
-	retryNow(bs *trackedBatch)
+	retryNow(batch *trackedBatch)
 	// retryAll ends the waits as Control.RetryAll says, and returns the number of stuck batches that are now due.
 	retryAll(now time.Time) (stuck int)
 	// describe completes the runner's status.

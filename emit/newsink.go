@@ -119,7 +119,7 @@ func (d SinkDeps) InDataDir(e spec.Emitter) bool {
 	return e.File != nil && (!filepath.IsAbs(e.File.Directory) || within(d.DataDir, e.File.Directory))
 }
 
-// CheckDirectory refuses a file emitter whose directory does not suit this node's settings.
+// CheckDirectory rejects a file emitter whose directory does not suit this node's settings.
 func (d SinkDeps) CheckDirectory(e spec.Emitter) error {
 	if e.File == nil {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// R06: a lack of resources on this node is not a failed attempt, and uses no budget. At-most-once loses nothing,
+// A lack of resources on this node is not a failed attempt, and uses no budget. At-most-once loses nothing,
 // because nothing was sent.
 func TestUnsentRequestDoesNotCountAsAnAttempt(t *testing.T) {
 	for _, semantics := range []spec.Semantics{spec.AtLeastOnce, spec.AtMostOnce} {
@@ -43,7 +43,7 @@ func TestUnsentRequestDoesNotCountAsAnAttempt(t *testing.T) {
 
 func TestR06AReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(1)
+		w, g := newHarness(t), newMemoryLetters(1)
 		w.deliver = func(context.Context, *Batch) Result { return sink.NoDescriptor }
 		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1"}, false)
 		require.NoError(t, err)

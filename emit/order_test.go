@@ -226,8 +226,8 @@ func TestOrderHoldsThroughCrashesOfTheOwner(t *testing.T) {
 
 func TestABatchThatLeavesFromTheMiddleOfALaneFreesNoOther(t *testing.T) {
 	l, all := newLanes(spec.OrderTotal), []*trackedBatch{{first: 1}, {first: 2}, {first: 3}}
-	for _, bs := range all {
-		l.enter(bs)
+	for _, batch := range all {
+		l.enter(batch)
 	}
 	require.Empty(t, l.leave(all[1]))
 	require.Equal(t, all[2:], l.leave(all[0]))

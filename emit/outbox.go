@@ -42,7 +42,7 @@ type commitWaiter struct {
 
 // report holds outcomes of one batch that must be committed in the same proposal.
 type report struct {
-	bs       *trackedBatch
+	batch    *trackedBatch
 	kind     delivery.Kind
 	outcomes []Outcome
 	n        int // deliveries that it resolves
@@ -57,7 +57,7 @@ func (o *outbox) add(rep report) {
 	for i := range rep.outcomes {
 		rep.outcomes[i].Kind = rep.kind
 	}
-	rep.bs.unreported = 0
+	rep.batch.unreported = 0
 	if len(o.queued) == 0 {
 		o.since = time.Now()
 	}
@@ -67,9 +67,9 @@ func (o *outbox) add(rep report) {
 	o.queued = append(o.queued, rep)
 }
 
-// note queues an outcome that leaves bs pending: Failed or Attempted.
-func (o *outbox) note(bs *trackedBatch, kind delivery.Kind, out Outcome) {
-	o.add(report{bs: bs, kind: kind, outcomes: []Outcome{out}})
+// note queues an outcome that leaves the batch pending: Failed or Attempted.
+func (o *outbox) note(batch *trackedBatch, kind delivery.Kind, out Outcome) {
+	o.add(report{batch: batch, kind: kind, outcomes: []Outcome{out}})
 }
 
 // afterCommit calls f on the loop goroutine once all reports so far are committed, and proposes them without delay. If
@@ -88,14 +88,14 @@ func (o *outbox) notify() {
 // awaited reports whether the report should be committed soon. The rest of a divided batch waits for its parts. And
 // after a crash, an announced delivery without its outcome counts as lost.
 func (rep *report) awaited() bool {
-	return rep.kind != delivery.Failed && (rep.kind != delivery.Delivered || rep.bs.pushed.partOf != nil || rep.bs.pushed.announced)
+	return rep.kind != delivery.Failed && (rep.kind != delivery.Delivered || rep.batch.pushed.partOf != nil || rep.batch.pushed.announced)
 }
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.
 func (o *outbox) dropAnnouncements() (dropped []*trackedBatch) {
 	o.queued = slices.DeleteFunc(o.queued, func(rep report) bool {
 		if rep.kind == delivery.Attempted {
-			dropped = append(dropped, rep.bs)
+			dropped = append(dropped, rep.batch)
 		}
 		return rep.kind == delivery.Attempted
 	})
@@ -131,7 +131,7 @@ func (o *outbox) due() (at time.Time, ok bool) {
 	return o.since.Add(o.cfg.OutcomeInterval), true
 }
 
-// flush starts a proposal if the outbox is full or due, or with hurry. The proposal is repeated until ctx ends.
+// flush starts a proposal if the outbox is full or due, or with hurry. The proposal is retried until ctx ends.
 func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	at, ok := o.due()
 	if !ok || len(o.queued) < o.cfg.OutcomeBatch && now.Before(at) && !hurry {
@@ -143,7 +143,7 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	o.since = now
 	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
 	// stores a bit for each of the others.
-	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.bs.first, b.bs.first) })
+	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.batch.first, b.batch.first) })
 	outcomes := make([]Outcome, 0, n)
 	for i := range o.proposing {
 		rep := &o.proposing[i]

@@ -7,33 +7,33 @@ import (
 )
 
 // newOutcome returns an outcome for the whole batch. See Outcome.At for why the time must increase.
-func (bs *trackedBatch) newOutcome(now time.Time) Outcome {
-	if !now.After(bs.lastFailed) {
-		now = bs.lastFailed.Add(1)
+func (batch *trackedBatch) newOutcome(now time.Time) Outcome {
+	if !now.After(batch.lastFailed) {
+		now = batch.lastFailed.Add(1)
 	}
-	out := Outcome{First: bs.first, Last: bs.last, Attempts: bs.unreported, At: now}
+	out := Outcome{First: batch.first, Last: batch.last, Attempts: batch.unreported, At: now}
 	return out
 }
 
-// resolve queues the final outcomes of bs, one per contiguous range. Its deliveries must be loaded.
-func (r *runner) resolve(bs *trackedBatch, kind delivery.Kind, like Outcome) {
-	parts := stretches(bs.deliveries)
+// resolve queues the final outcomes of the batch, one per contiguous range. Its deliveries must be loaded.
+func (r *runner) resolve(batch *trackedBatch, kind delivery.Kind, like Outcome) {
+	parts := contiguousRanges(batch.deliveries)
 	outcomes := make([]Outcome, len(parts))
 	for i, p := range parts {
 		out := like
 		out.First, out.Last = p.first, p.last
 		if kind == delivery.Dead || kind == delivery.Poison {
 			out.Positions = p.positions()
-			out.BatchID = bs.id
+			out.BatchID = batch.id
 		}
 		outcomes[i] = out
 	}
 	if kind == delivery.Delivered {
-		r.meter.delivered(bs.deliveries, like.At)
+		r.meter.delivered(batch.deliveries, like.At)
 	}
-	n := len(bs.deliveries)
-	r.memory.unload(bs)
-	r.outbox.add(report{bs: bs, kind: kind, outcomes: outcomes, n: n})
+	n := len(batch.deliveries)
+	r.memory.unload(batch)
+	r.outbox.add(report{batch: batch, kind: kind, outcomes: outcomes, n: n})
 }
 
 // onCommitted continues with the batches whose reports are in the log.
@@ -49,16 +49,16 @@ func (r *runner) onCommitted(committed []report) {
 // onWritten queues the outcomes of dead letters that are on disk (I8).
 func (r *runner) onWritten(err error) {
 	letters := r.letters.take()
-	wasHeld := r.letters.held
+	wasBlocked := r.letters.blocked
 	if err != nil {
 		r.letters.failed(r.mode.writeFailed(letters), err)
 	} else {
 		r.letters.succeeded()
 		for _, l := range letters {
-			r.resolve(l.bs, l.kind, l.outcome)
+			r.resolve(l.batch, l.kind, l.outcome)
 		}
 	}
-	if r.letters.held != wasHeld {
+	if r.letters.blocked != wasBlocked {
 		r.lagAt = time.Time{} // refresh the gauge now
 	}
 }

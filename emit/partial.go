@@ -17,14 +17,14 @@ type division struct {
 }
 
 // divide handles an attempt with a result for each event.
-func (p *push) divide(bs *trackedBatch, answer Result) {
-	div := &division{whole: bs}
+func (p *push) divide(batch *trackedBatch, response Result) {
+	div := &division{whole: batch}
 	var delivered []Delivery
-	for run, res := range answer.Runs(bs.deliveries) {
+	for run, res := range response.Runs(batch.deliveries) {
 		switch {
 		case res.OK:
 			delivered = append(delivered, run...)
-		case p.isFinal(bs, res.Class):
+		case p.isFinal(batch, res.Class):
 			p.failPart(div.newPart(run), res)
 		default:
 			if div.rest == nil {
@@ -40,19 +40,19 @@ func (p *push) divide(bs *trackedBatch, answer Result) {
 	p.continueWhole(div)
 }
 
-// isFinal reports whether an event of bs that has failed with this class is not tried again.
-func (p *push) isFinal(bs *trackedBatch, class delivery.Class) bool {
-	return p.cfg.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !p.run.parks(bs)
+// isFinal reports whether an event of the batch that has failed with this class is not tried again.
+func (p *push) isFinal(batch *trackedBatch, class delivery.Class) bool {
+	return p.cfg.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !p.run.parks(batch)
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.
 func (div *division) newPart(deliveries []Delivery) *trackedBatch {
 	div.parts++
-	bs := div.whole
+	batch := div.whole
 	return &trackedBatch{
-		pushed: pushRecord{partOf: div}, id: bs.id, first: bs.first, last: bs.last, deliveries: deliveries,
-		attempts: bs.attempts + 1, unreported: bs.unreported + 1,
-		firstFailed: bs.firstFailed, lastFailed: bs.lastFailed, history: slices.Clip(bs.history),
+		pushed: pushRecord{partOf: div}, id: batch.id, first: batch.first, last: batch.last, deliveries: deliveries,
+		attempts: batch.attempts + 1, unreported: batch.unreported + 1,
+		firstFailed: batch.firstFailed, lastFailed: batch.lastFailed, history: slices.Clip(batch.history),
 	}
 }
 
@@ -76,24 +76,24 @@ func (p *push) failPart(part *trackedBatch, res Result) {
 }
 
 // finishReported finishes a batch or a part after the commit of its final outcome.
-func (p *push) finishReported(bs *trackedBatch) {
-	if bs.pushed.partOf == nil {
-		p.run.finish(bs)
+func (p *push) finishReported(batch *trackedBatch) {
+	if batch.pushed.partOf == nil {
+		p.run.finish(batch)
 		return
 	}
-	bs.pushed.partOf.parts--
-	p.continueWhole(bs.pushed.partOf)
+	batch.pushed.partOf.parts--
+	p.continueWhole(batch.pushed.partOf)
 }
 
 // continueWhole finishes the batch or retries its rest, once all parts are committed.
 func (p *push) continueWhole(div *division) {
-	switch bs := div.whole; {
+	switch batch := div.whole; {
 	case div.parts > 0:
 	case div.rest == nil:
-		p.run.finish(bs)
+		p.run.finish(batch)
 	default:
-		p.run.memory.unload(bs)
-		p.run.memory.load(bs, detach(div.rest))
-		p.onFailed(bs, div.failure)
+		p.run.memory.unload(batch)
+		p.run.memory.load(batch, detach(div.rest))
+		p.onFailed(batch, div.failure)
 	}
 }

@@ -76,7 +76,7 @@ func TestTheRestOfABatchWaitsUntilItsPartsAreCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		mixedOnce(w)
-		w.propose = func([]Outcome) error { return errRefused }
+		w.propose = func([]Outcome) error { return errRejected }
 		w.add(5)
 		defer noError(t, w.start(config()))
 		time.Sleep(2 * time.Minute)
@@ -89,7 +89,7 @@ func TestTheRestOfABatchWaitsUntilItsPartsAreCommitted(t *testing.T) {
 
 func TestAReplayResolvesOnlyTheLettersThatArrived(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
+		w, g := newHarness(t), newMemoryLetters(2)
 		g.letters[0].Shared, g.letters[1].Shared = true, true
 		mixedOnce(w)
 		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1", "id2"}, false)

@@ -17,7 +17,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// partialFailure is a stream of 100 events a second to a destination that answers in 20 ms, and fails some events
+// partialFailure is a stream of 100 events a second to a destination that responds in 20 ms, and fails some events
 // until it is repaired. With keys, the failing ones always fail.
 type partialFailure struct {
 	order      spec.Order
@@ -33,8 +33,8 @@ type partialFailure struct {
 }
 
 const (
-	eventEvery = 10 * time.Millisecond
-	answerTime = 20 * time.Millisecond
+	eventEvery   = 10 * time.Millisecond
+	responseTime = 20 * time.Millisecond
 )
 
 var serverError = Result{Class: delivery.ClassTransient, Status: 500, Reason: "500"}
@@ -76,9 +76,9 @@ func (c partialFailure) check(t *testing.T) {
 	w.deliver = func(ctx context.Context, b *Batch) Result {
 		var fails bool
 		w.set(func() { fails = events[b.First].fails && time.Since(w.began) < c.lasts })
-		loop.Sleep(ctx, answerTime)
+		loop.Sleep(ctx, responseTime)
 		if fails && c.hangs {
-			loop.Sleep(ctx, cfg.Emitter.Webhook.Timeout.Duration()-answerTime)
+			loop.Sleep(ctx, cfg.Emitter.Webhook.Timeout.Duration()-responseTime)
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -105,7 +105,7 @@ func (c partialFailure) check(t *testing.T) {
 	}
 	noError(t, stop)
 	t.Logf("p99 of the good events %s; the others arrived within %s of the repair", p99, (time.Since(w.began) - c.lasts).Round(time.Second))
-	require.LessOrEqual(t, p99, answerTime+100*time.Millisecond, "without failures it is %s", answerTime)
+	require.LessOrEqual(t, p99, responseTime+100*time.Millisecond, "without failures it is %s", responseTime)
 	require.Zero(t, w.pending(), "15 minutes after the repair")
 	require.Empty(t, w.letters)
 }
@@ -158,7 +158,7 @@ func TestF13FailingEventsDoNotSlowGoodOnes(t *testing.T) {
 				checkAll(t, c)
 			}
 		}
-		c.hangs, c.failure = true, Result{Class: delivery.ClassTransient, Reason: "no answer"}
+		c.hangs, c.failure = true, Result{Class: delivery.ClassTransient, Reason: "no response"}
 		c.slots, c.share = 1024, 0.01
 		checkAll(t, c)
 		c.slots, c.share, c.lasts = 0, 0.001, long(6*time.Minute, 30*time.Minute)
@@ -197,7 +197,7 @@ func TestF13GoodEventsGoOnBehindAnyNumberOfWaitingOnes(t *testing.T) {
 func TestF13NewEventsPassWhileRetriesAreOnlyProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
-		g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 20 })
+		g := w.gateway(responseTime, serverError, func(d Delivery) bool { return d.Seq > 20 })
 		for range 20 {
 			w.add(1)
 		}
@@ -223,9 +223,9 @@ func TestF13BurstsOfFailingEventsHideNoOtherEvent(t *testing.T) {
 				for key := range c.before + c.good + c.after {
 					w.add(1, key+1)
 				}
-				g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > c.before && d.Seq <= c.before+c.good })
+				g := w.gateway(responseTime, serverError, func(d Delivery) bool { return d.Seq > c.before && d.Seq <= c.before+c.good })
 				w.runUntil(defaultWebhook(order), g, int(c.good))
-				require.Less(t, g.lastAt(), time.Duration(c.good)*answerTime/16+time.Second, "%+v", c)
+				require.Less(t, g.lastAt(), time.Duration(c.good)*responseTime/16+time.Second, "%+v", c)
 			})
 		}
 	}
@@ -235,7 +235,7 @@ func TestF13EventsThatAlwaysFailDoNotDelayTheRecoveryFromAnOutage(t *testing.T) 
 	synctest.Test(t, func(t *testing.T) {
 		const failing, outageFrom, outageTo = 500, 25 * time.Minute, 65 * time.Minute
 		w := newHarness(t)
-		g := w.gateway(answerTime, serverError, func(d Delivery) bool {
+		g := w.gateway(responseTime, serverError, func(d Delivery) bool {
 			since := time.Since(w.began)
 			return (d.Seq%2 == 0 || d.Seq > 2*failing) && (since < outageFrom || since > outageTo)
 		})
@@ -255,7 +255,7 @@ func TestF13EventsThatAlwaysFailDoNotDelayTheRecoveryFromAnOutage(t *testing.T) 
 func TestF13AnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		g := w.gateway(answerTime, serverError, func(d Delivery) bool {
+		g := w.gateway(responseTime, serverError, func(d Delivery) bool {
 			return d.Seq%2 == 0 || d.Seq == 601 && time.Since(w.began) > 20*time.Minute
 		})
 		for range 600 {
@@ -273,7 +273,7 @@ func TestEventsThatKeepFailingGiveWayAtTheBacklogLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
 		cfg.Overfull = func() bool { return time.Since(w.began) > 10*time.Second }
-		w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 3 })
+		w.gateway(responseTime, serverError, func(d Delivery) bool { return d.Seq > 3 })
 		defer noError(t, w.start(cfg))
 		for range 200 {
 			w.add(1)
@@ -284,38 +284,38 @@ func TestEventsThatKeepFailingGiveWayAtTheBacklogLimit(t *testing.T) {
 	})
 }
 
-func TestAChannelWithFailingEventsLeavesRoomForOthers(t *testing.T) {
-	room := NewRoom(RoomSize)
+func TestAChannelWithFailingEventsLeavesCapacityForOthers(t *testing.T) {
+	capacity := NewCapacity(NodeCapacity)
 	fill := func(channel string, pastFailures bool) (n int) {
-		for ; room.lend(channel, pastFailures); n += roomStep {
+		for ; capacity.reserve(channel, pastFailures); n += capacityStep {
 		}
 		return n
 	}
-	require.Equal(t, RoomSize/2, fill("down", false), "reading ahead uses only the first half")
+	require.Equal(t, NodeCapacity/2, fill("down", false), "reading ahead uses only the first half")
 	hostile := fill("hostile", true)
-	require.Equal(t, RoomSize/8*3, hostile)
+	require.Equal(t, NodeCapacity/8*3, hostile)
 	require.Positive(t, fill("honest", true))
-	room.takeBack("hostile", hostile)
+	capacity.release("hostile", hostile)
 	require.Greater(t, fill("honest", true), hostile/2)
 }
 
-func TestARunWithoutRoomSaysSoAndReturnsWhatItBorrowed(t *testing.T) {
+func TestARunWithoutCapacitySaysSoAndReleasesWhatItReserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), defaultWebhook(spec.OrderKey)
-		w.control, w.room = NewControl(), NewRoom(2*roomStep)
+		w.control, w.capacity = NewControl(), NewCapacity(2*capacityStep)
 		w.gateway(0, serverError, func(Delivery) bool { return time.Since(w.began) > 20*time.Second })
-		for range ownRoom + 2*roomStep {
+		for range ownCapacity + 2*capacityStep {
 			w.add(2, 1, 2) // such batches do not spill
 		}
 		defer noError(t, w.start(cfg))
 		time.Sleep(10 * time.Second)
 		waiting, err := w.control.Inspect(t.Context(), 1, 1)
 		require.NoError(t, err)
-		require.True(t, waiting.OutOfRoom)
-		require.Equal(t, roomStep, w.room.lentNow())
+		require.True(t, waiting.OutOfCapacity)
+		require.Equal(t, capacityStep, w.capacity.reservedNow())
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		require.Zero(t, w.pending())
-		require.Zero(t, w.room.lentNow())
+		require.Zero(t, w.capacity.reservedNow())
 	})
 }

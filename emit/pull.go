@@ -24,7 +24,7 @@ import (
 //	             │ └─ attempts left ─┴──> spent ──> dead letter, redrive or lost (pullspent.go)
 //	             └──── operator ──── parked <─┘
 //
-// Invariant: a worker gets its answer only after the commit, and a lease does not end before that.
+// Invariant: a worker gets its response only after the commit, and a lease does not end before that.
 type pull struct {
 	run *runner
 	cfg *Config
@@ -51,7 +51,7 @@ type pull struct {
 
 	often                map[uint64]*message // received OftenReceived times or more
 	lastReceive, lastAck time.Time
-	trouble              *delivery.Attempt // why spent events cannot leave
+	giveUpFailure        *delivery.Attempt // why spent events cannot leave
 	gaugesDue            bool
 }
 
@@ -107,7 +107,7 @@ func (p *pull) wantsMore() bool {
 	if n := p.fresh.Len(); n >= readyAhead || n >= MaxReceive && p.run.memory.loaded >= readyBytes {
 		return false
 	}
-	return p.counts[blocked] < ownRoom/2 || p.fresh.Len() < MaxReceive && p.deferred() > 0
+	return p.counts[blocked] < ownCapacity/2 || p.fresh.Len() < MaxReceive && p.deferred() > 0
 }
 
 func (p *pull) delayOf(b *Batch) (time.Duration, bool) {
@@ -118,30 +118,30 @@ func (p *pull) delayOf(b *Batch) (time.Duration, bool) {
 func (*pull) mayBeStuck(*trackedBatch) bool { return true }
 
 // Workers cannot rate-limit a key.
-func (*pull) heldUntil(uint64) (time.Time, bool) { return time.Time{}, false }
+func (*pull) throttledUntil(uint64) (time.Time, bool) { return time.Time{}, false }
 
-func (p *pull) enter(bs *trackedBatch, prior Prior) {
-	m := &message{trackedBatch: bs, position: bs.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
-	bs.attempts = prior.Attempts
-	bs.firstFailed = prior.FirstFailed
-	bs.lastFailed = prior.LastFailed
-	p.messages[bs.first] = m
+func (p *pull) enter(batch *trackedBatch, prior Prior) {
+	m := &message{trackedBatch: batch, position: batch.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
+	batch.attempts = prior.Attempts
+	batch.firstFailed = prior.FirstFailed
+	batch.lastFailed = prior.LastFailed
+	p.messages[batch.first] = m
 	p.counts[blocked]++
-	p.run.lanes.enter(bs)
+	p.run.lanes.enter(batch)
 	p.noteIfOften(m)
-	p.run.memory.shed(bs)
+	p.run.memory.shed(batch)
 	switch {
 	case prior.Class == delivery.ClassLease:
 		p.resumeLease(m, prior)
-	case prior.Attempts > 0 && prior.Class == classUnparked && bs.blocked == 0:
+	case prior.Attempts > 0 && prior.Class == classUnparked && batch.blocked == 0:
 		p.makeReady(m)
-	case prior.Attempts > 0 && !p.usedUp(m) && bs.blocked == 0: // it was parked, and max_attempts has risen
+	case prior.Attempts > 0 && !p.usedUp(m) && batch.blocked == 0: // it was parked, and max_attempts has risen
 		p.unpark(m)
 	default:
 		p.offer(m)
 	}
-	if bs.attempts == 0 && bs.due.IsZero() { // it has been ready since before it was read
-		m.since = time.Unix(0, bs.accepted)
+	if batch.attempts == 0 && batch.due.IsZero() { // it has been ready since before it was read
+		m.since = time.Unix(0, batch.accepted)
 	}
 }
 
@@ -165,7 +165,7 @@ func (p *pull) start(now time.Time) {
 	}
 	p.giveUp(now)
 	p.serve(now)
-	p.run.startReads(now) // serve has made room
+	p.run.startReads(now) // serve has taken ready events
 	if len(p.leases) > 0 {
 		p.wakeBy(p.leases[0].ends)
 	}
@@ -182,7 +182,7 @@ func (p *pull) nextStart() time.Time { return p.wakeAt }
 // The gauges are set by start, after the ended leases have returned.
 func (p *pull) everySecond(time.Time) { p.gaugesDue = true }
 
-func (p *pull) unblock(bs *trackedBatch, _ time.Time) { p.unblocked.push(bs) }
+func (p *pull) unblock(batch *trackedBatch, _ time.Time) { p.unblocked.push(batch) }
 
 // offerUnblocked passes over events that a worker had leased before the channel became ordered.
 func (p *pull) offerUnblocked() {
@@ -241,7 +241,7 @@ func (p *pull) setState(m *message, to messageState) {
 
 func (p *pull) committed(rep report) {
 	if rep.kind.Final() {
-		p.run.finish(rep.bs)
+		p.run.finish(rep.batch)
 	}
 }
 
@@ -251,12 +251,12 @@ func (*pull) writeFailed(letters []unwrittenLetter) []unwrittenLetter { return l
 // Leases outlast the Run, and serve ends the waiting calls.
 func (*pull) stop(time.Time) {}
 
-func (p *pull) forget(bs *trackedBatch) {
-	if m := p.messages[bs.first]; m != nil { // poison never becomes a message
+func (p *pull) forget(batch *trackedBatch) {
+	if m := p.messages[batch.first]; m != nil { // poison never becomes a message
 		p.setState(m, acknowledged)
 		p.counts[acknowledged]--
-		delete(p.messages, bs.first)
-		delete(p.often, bs.first)
+		delete(p.messages, batch.first)
+		delete(p.often, batch.first)
 	}
 }
 
@@ -266,8 +266,8 @@ func (p *pull) deferred() int {
 
 func (p *pull) waiting() waitCounts {
 	counts := waitCounts{deferred: p.deferred(), scheduled: len(p.parkedList)}
-	for _, bs := range p.unblocked.all() {
-		if bs.attempts == 0 {
+	for _, batch := range p.unblocked.all() {
+		if batch.attempts == 0 {
 			counts.untried++
 		}
 	}

@@ -19,7 +19,7 @@ func TestALeaseCountsFromItsCommitAndEndsOnTime(t *testing.T) {
 		require.Equal(t, Outcome{
 			First: 1, Last: 1, Kind: delivery.Failed, Class: delivery.ClassLease, Attempts: 1, At: q.began,
 			RetryAfter: time.Second, Reason: delivery.LeaseBegun("ann", time.Second),
-		}, q.lastOutcome(), "the worker gets its answer after the commit")
+		}, q.lastOutcome(), "the worker gets its response after the commit")
 		require.True(t, <-q.watch("n1"))
 		require.Equal(t, 4100*time.Millisecond, time.Since(q.began))
 	})
@@ -55,7 +55,7 @@ func TestSettlementsOfOneEventInOneCallApplyInOrder(t *testing.T) {
 		require.Zero(t, q.status().InFlight)
 		q.set(func() { q.commitTakes = time.Second })
 		require.Equal(t, []Settled{Done, Done, NotPending, NotPending}, q.settle(extend, acknowledge, acknowledge, extend))
-		require.Equal(t, delivery.Delivered, q.kind(1), "the worker gets its answer after the commit")
+		require.Equal(t, delivery.Delivered, q.kind(1), "the worker gets its response after the commit")
 		require.Equal(t, "to ann", q.lastOutcome().Reason)
 		q.pass(time.Minute)
 		q.gives()
@@ -186,12 +186,12 @@ func TestLeasedAndBlockedEventsLeaveTheMemoryToOthers(t *testing.T) {
 
 func TestALongRunOfOneKeyIsPassedOnlyOnceAWorkerHasItsHead(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
-		const long = ownRoom/2 + 5
+		const long = ownCapacity/2 + 5
 		q.cfg.Order = spec.OrderKey
 		q.put(long, queueKey(1))
 		q.put(3 * MaxReceive)
 		q.run()
-		require.EqualValues(t, 1+ownRoom/2, queueField(q, &q.read))
+		require.EqualValues(t, 1+ownCapacity/2, queueField(q, &q.read))
 		q.gives(1)
 		require.EqualValues(t, long+MaxReceive, queueField(q, &q.read), "enough for one receive")
 	})

@@ -118,11 +118,11 @@ func TestTheDeadLetterOfADelayedEventHasItsPayloadAndItsBatchID(t *testing.T) {
 	})
 }
 
-func TestDelaysThatHaveTakenAllTheRoomStillEnd(t *testing.T) {
+func TestDelaysThatHaveTakenAllTheCapacityStillEnd(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
 		r := q.idleRunner(q.cfg)
-		r.deps.Room = NewRoom(0)
-		for seq := uint64(1); r.hasRoom(); seq++ {
+		r.deps.Capacity = NewCapacity(0)
+		for seq := uint64(1); r.hasCapacity(); seq++ {
 			r.delays.heap.Push(delayed{seq: seq})
 		}
 		r.admitDelayed()

@@ -51,7 +51,7 @@ func (q *queueHarness) run() {
 	q.halt()
 	q.control = NewControl()
 	cfg := q.cfg
-	deps := Deps{Source: q, Proposer: q, DeadLetters: q, Lease: q, Queue: q, Target: q.target(cfg), Control: q.control, Room: q.room, Metrics: q.metrics}
+	deps := Deps{Source: q, Proposer: q, DeadLetters: q, Lease: q, Queue: q, Target: q.target(cfg), Control: q.control, Capacity: q.capacity, Metrics: q.metrics}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- Run(ctx, cfg, deps) }()

@@ -36,7 +36,7 @@ func TestAQueueKeepsItsContractWhateverItsWorkersAndOwnersDo(t *testing.T) {
 			q.cfg.Emitter.Queue.Delay = spec.Duration(seed/6) * spec.Duration(time.Second)
 			q.run()
 			m := &queueModel{queueHarness: q, dice: newDice(1, uint64(seed))}
-			steps := []func(){m.send, m.send, m.take, m.take, m.take, m.answer, m.answer, m.answer, m.answer, func() {}}
+			steps := []func(){m.send, m.send, m.take, m.take, m.take, m.respond, m.respond, m.respond, m.respond, func() {}}
 			for i := range 200 {
 				if i%40 == 39 {
 					q.run()
@@ -105,8 +105,8 @@ func (m *queueModel) take() {
 	}
 }
 
-// answer settles an event with its latest receipt or with the one before.
-func (m *queueModel) answer() {
+// respond settles an event with its latest receipt or with the one before.
+func (m *queueModel) respond() {
 	var known []*queueModelEvent
 	for _, e := range m.events {
 		if e.receives > 0 && (e.fate == 0 || len(known) == 0) {

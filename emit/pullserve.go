@@ -15,9 +15,9 @@ type call struct {
 	ctx   context.Context
 	began time.Time
 	about []Settlement
-	// try answers the request now or after a commit, or returns false to be called again.
-	try    func(p *pull, c *call, now time.Time) bool
-	answer chan error // gets one value
+	// try responds to the request now or after a commit, or returns false to be called again.
+	try      func(p *pull, c *call, now time.Time) bool
+	response chan error // gets one value
 }
 
 const (
@@ -26,15 +26,15 @@ const (
 	fillFor    = 5 * time.Millisecond
 	// receiveBytes limits the events of one receive, except the first.
 	receiveBytes = 1 << 20
-	// rowStep is the number of leases for which one answer of QueueDeps.MayLease holds.
+	// rowStep is the number of leases for which one result of QueueDeps.MayLease holds.
 	rowStep = 64
 )
 
-// serve answers the calls that need not wait any longer, and then wakes the nodes that wait for an event.
+// serve responds to the calls that need not wait any longer, and then wakes the nodes that wait for an event.
 func (p *pull) serve(now time.Time) {
 	p.calls = slices.DeleteFunc(p.calls, func(c *call) bool {
 		if c.ctx.Err() != nil || p.run.leaseLost || p.run.stop.stopping {
-			c.answer <- ErrNotServing
+			c.response <- ErrNotServing
 			return true
 		}
 		return !p.unread(c) && c.try(p, c, now)
@@ -59,7 +59,7 @@ func (p *pull) unread(c *call) bool {
 
 // offers reports whether a receive would get an event now.
 func (p *pull) offers(now time.Time) bool {
-	if p.counts[ready] == 0 || p.cfg.Paused || p.run.letters.held || p.run.leaseLost {
+	if p.counts[ready] == 0 || p.cfg.Paused || p.run.letters.blocked || p.run.leaseLost {
 		return false
 	}
 	if p.cfg.Emitter.Rate.IsZero() {
@@ -88,7 +88,7 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 	if q.AllOrNone && p.counts[ready] < q.Most {
 		return nil, nil
 	}
-	full := p.counts[ready] == 0 && p.run.loan.refused
+	full := p.counts[ready] == 0 && p.run.reservation.denied
 	bytes := 0
 	reason := oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
 	for len(got) < q.Most && p.offers(now) {
@@ -175,18 +175,18 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 		return NotPending
 	}
 	latest := m.attempts == s.Attempt
-	holds := latest && m.state == leased
-	forgiven := p.cfg.Order == spec.OrderNone && (m.state == ready || m.state == leased)
+	hasLease := latest && m.state == leased
+	lateAllowed := p.cfg.Order == spec.OrderNone && (m.state == ready || m.state == leased)
 	switch {
-	case s.Acknowledge && (holds || forgiven):
+	case s.Acknowledge && (hasLease || lateAllowed):
 		p.setState(m, acknowledged)
 		p.conclude(m, delivery.Delivered, "to "+worker)
 		p.lastAck = p.cfg.Now()
 	case s.Acknowledge:
 		return LeaseOver
-	case s.Lease == 0 && (!holds || m.uncommitted > 0 && m.length == 0): // it is back already, or on its way
-	case holds || latest && forgiven:
-		if !holds {
+	case s.Lease == 0 && (!hasLease || m.uncommitted > 0 && m.length == 0): // it is back already, or on its way
+	case hasLease || latest && lateAllowed:
+		if !hasLease {
 			p.run.memory.forgetLatest(m.trackedBatch) // the lease has not run out after all
 		}
 		p.setState(m, leased)
@@ -197,5 +197,5 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 	return Done
 }
 
-// confirm answers a call once its outcomes are committed (P10).
-func (p *pull) confirm(c *call) { p.run.outbox.afterCommit(func() { c.answer <- nil }) }
+// confirm responds to a call once its outcomes are committed (P10).
+func (p *pull) confirm(c *call) { p.run.outbox.afterCommit(func() { c.response <- nil }) }

@@ -126,12 +126,12 @@ func TestWhileTheStateIsFullAQueueOffersOnlyEventsThatHaveARowInIt(t *testing.T)
 	})
 }
 
-func TestAQueueWhoseLeasesFillItsRoomSaysSo(t *testing.T) {
+func TestAQueueWhoseLeasesFillItsCapacitySaysSo(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
-		q.room = NewRoom(0)
+		q.capacity = NewCapacity(0)
 		q.put(1, queueDelay(1))
-		q.put(ownRoom + 1)
-		for i := range uint64(ownRoom) {
+		q.put(ownCapacity + 1)
+		for i := range uint64(ownCapacity) {
 			q.leasedBefore(2+i, 1, time.Hour)
 		}
 		q.run()
@@ -141,7 +141,7 @@ func TestAQueueWhoseLeasesFillItsRoomSaysSo(t *testing.T) {
 		q.acknowledge(2, 1)
 		q.gives(1)
 		q.acknowledge(3, 1)
-		q.gives(ownRoom + 2)
+		q.gives(ownCapacity + 2)
 	})
 }
 
@@ -172,8 +172,8 @@ func TestAPausedQueueLeasesNothingButLetsItsWorkersFinish(t *testing.T) {
 	})
 }
 
-// refuses requires that every call is sent elsewhere at once.
-func (q *queueHarness) refuses() {
+// rejects requires that every call is sent elsewhere at once.
+func (q *queueHarness) rejects() {
 	q.t.Helper()
 	ctx, began := q.patience(), time.Now()
 	_, err := q.tryReceive(1, time.Hour)
@@ -192,7 +192,7 @@ func TestAnOwnerWithoutALeaderServesNoWorkerUntilItHasOneAgain(t *testing.T) {
 		woken := q.watch("n1")
 		q.setLease(false)
 		q.put(1)
-		q.refuses()
+		q.rejects()
 		require.Empty(t, woken)
 		q.setLease(true)
 		require.True(t, <-woken)
@@ -200,27 +200,27 @@ func TestAnOwnerWithoutALeaderServesNoWorkerUntilItHasOneAgain(t *testing.T) {
 	})
 }
 
-func TestAQueueThatStopsAnswersWhatItHasBegunAndRefusesTheRest(t *testing.T) {
+func TestAQueueThatStopsRespondsToWhatItHasBegunAndRejectsTheRest(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
 		q.put(1)
 		q.leasedBefore(1, 1, time.Hour)
 		q.commitTakes = time.Second
 		q.run()
-		answer, woken := make(chan error, 1), q.watch("n1")
+		response, woken := make(chan error, 1), q.watch("n1")
 		go func() {
 			_, err := q.control.Settle(t.Context(), "ann", []Settlement{{Receipt: Receipt{1, 1}, Acknowledge: true}})
-			answer <- err
+			response <- err
 		}()
 		q.pass(0)
 		require.Equal(t, 1, q.status().Queue.Leased, "until the commit")
 		go q.halt()
 		q.pass(0)
 		require.Len(t, woken, 1)
-		q.refuses()
-		require.NoError(t, <-answer)
+		q.rejects()
+		require.NoError(t, <-response)
 		require.Equal(t, delivery.Delivered, q.kind(1))
 		q.pass(0)
-		q.refuses()
+		q.rejects()
 	})
 }
 
@@ -229,7 +229,7 @@ func TestAnOwnerThatWasReplacedGivesOutNoEvent(t *testing.T) {
 		q.propose = func([]Outcome) error { return ErrStaleEpoch }
 		q.put(1)
 		q.run()
-		q.refuses()
+		q.rejects()
 		require.ErrorIs(t, q.stop(), ErrStaleEpoch)
 		q.stop = nil
 	})
@@ -239,6 +239,6 @@ func TestARunFromBeforeTheEmitterBecameAQueueServesNoWorker(t *testing.T) {
 	queueTest(t, func(_ *testing.T, q *queueHarness) {
 		q.cfg = config()
 		q.run()
-		q.refuses()
+		q.rejects()
 	})
 }

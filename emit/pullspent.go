@@ -78,14 +78,14 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 		p.run.memory.load(m.trackedBatch, b.Deliveries)
 		p.run.letters.add(m.trackedBatch, delivery.Dead, delivery.ClassLease, cause, out)
 	}
-	p.trouble = nil
+	p.giveUpFailure = nil
 }
 
 func (p *pull) giveUpLater(m *message, err error) {
-	if p.trouble == nil && !p.run.stop.stopping {
+	if p.giveUpFailure == nil && !p.run.stop.stopping {
 		p.run.log.Warn("events with used-up attempts cannot leave the queue; retrying", "error", err)
 	}
-	p.trouble = &delivery.Attempt{At: p.cfg.Now(), Class: delivery.ClassTransient, Reason: oneLine(err.Error())}
+	p.giveUpFailure = &delivery.Attempt{At: p.cfg.Now(), Class: delivery.ClassTransient, Reason: oneLine(err.Error())}
 	p.giveUpAt = time.Now().Add(giveUpPause)
 	p.toGiveUp.push(m)
 }
@@ -100,11 +100,11 @@ func (p *pull) park(m *message) {
 }
 
 func (p *pull) withdraw(match func(*trackedBatch) bool) (withdrawn []*trackedBatch) {
-	take := func(bs *trackedBatch) bool {
-		if bs.attempts == 0 || !match(bs) {
+	take := func(batch *trackedBatch) bool {
+		if batch.attempts == 0 || !match(batch) {
 			return false
 		}
-		withdrawn = append(withdrawn, bs)
+		withdrawn = append(withdrawn, batch)
 		return true
 	}
 	p.unblocked.deleteFunc(take)
@@ -112,12 +112,12 @@ func (p *pull) withdraw(match func(*trackedBatch) bool) (withdrawn []*trackedBat
 	return withdrawn
 }
 
-func (p *pull) retryNow(bs *trackedBatch) { p.toUnpark.push(bs) }
+func (p *pull) retryNow(batch *trackedBatch) { p.toUnpark.push(batch) }
 
 func (p *pull) retryAll(time.Time) (stuck int) {
 	stuck = len(p.parkedList)
-	for _, bs := range p.parkedList {
-		p.toUnpark.push(bs)
+	for _, batch := range p.parkedList {
+		p.toUnpark.push(batch)
 	}
 	p.parkedList = nil
 	return stuck
@@ -134,12 +134,12 @@ func (p *pull) unparkRequested() {
 // unpark allows one more receive.
 func (p *pull) unpark(m *message) {
 	if p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last) {
-		m.answer(ReplayResolved, "")
+		m.respond(ReplayResolved, "")
 		p.run.finish(m.trackedBatch)
 		return
 	}
 	delete(p.run.stuck, m.trackedBatch)
 	p.note(m, Outcome{Class: classUnparked, Reason: m.reason})
-	p.run.outbox.afterCommit(func() { m.answer(ReplayDelivered, "the queue offers it once more") })
+	p.run.outbox.afterCommit(func() { m.respond(ReplayDelivered, "the queue offers it once more") })
 	p.makeReady(m)
 }

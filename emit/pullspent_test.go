@@ -79,14 +79,14 @@ func TestARedriveMovesASpentEventUnlessTheOtherQueueIsGone(t *testing.T) {
 }
 
 func TestASpentEventThatCannotLeaveIsTriedEverySecondAndShowsInTheStatus(t *testing.T) {
-	for name, errs := range map[string][2]error{"unreadable": {errRefused, nil}, "the other queue is full": {nil, errRefused}} {
+	for name, errs := range map[string][2]error{"unreadable": {errRejected, nil}, "the other queue is full": {nil, errRejected}} {
 		queueCase(t, name, func(t *testing.T, q *queueHarness) {
 			q.cfg.Emitter.Queue.Redrive, q.loadErr, q.redriveErr = "R", errs[0], errs[1]
 			q.spend(1)
 			q.pass(2 * time.Second)
 			require.Equal(t, 3, queueField(q, &q.loads))
 			s := q.status()
-			require.Equal(t, &delivery.Attempt{At: q.began.Add(2100 * time.Millisecond), Class: delivery.ClassTransient, Reason: "refused"}, s.LastFailure)
+			require.Equal(t, &delivery.Attempt{At: q.began.Add(2100 * time.Millisecond), Class: delivery.ClassTransient, Reason: "rejected"}, s.LastFailure)
 			require.Equal(t, 1, s.Retrying)
 			q.gives()
 			require.Equal(t, LeaseOver, q.acknowledge(1, 1), "a copy may be in the other queue")
@@ -131,7 +131,7 @@ func TestAnEventThatIsDiscardedOnItsWayOutFreesItsKeyAndLeavesNoLetter(t *testin
 
 func TestAQueueThatCannotWriteDeadLettersLeasesNothing(t *testing.T) {
 	queueTest(t, func(_ *testing.T, q *queueHarness) {
-		q.write = func() error { return errRefused }
+		q.write = func() error { return errRejected }
 		q.put(1)
 		q.spend(1)
 		q.gives()
@@ -157,8 +157,8 @@ func TestAParkedEventBlocksItsKeyInAQueueUntilAnOperatorActs(t *testing.T) {
 		require.Equal(q.t, want, q.control.Retry(q.patience(), 1).State)
 	}
 	for name, c := range map[string]struct {
-		act  func(*queueHarness)
-		next uint64
+		action func(*queueHarness)
+		next   uint64
 	}{
 		"retry":                    {func(q *queueHarness) { retry(q, ReplayDelivered); retry(q, ReplayNotDelivered) }, 1},
 		"retry, then a new owner":  {func(q *queueHarness) { retry(q, ReplayDelivered); q.run() }, 1},
@@ -179,7 +179,7 @@ func TestAParkedEventBlocksItsKeyInAQueueUntilAnOperatorActs(t *testing.T) {
 			q.spend(2, queueKey(7))
 			requireParked(1)
 			require.Equal(t, LeaseOver, q.acknowledge(1, 1))
-			c.act(q)
+			c.action(q)
 			q.pass(time.Second)
 			require.Equal(t, c.next != 1, q.lastOutcome().Parked, "the state learns that the event is on offer")
 			q.gives(c.next)

@@ -59,8 +59,8 @@ func (p *pull) describe(s *Status, _ time.Time) {
 	s.Queue = p.queueStatus()
 	s.LastSuccess = p.lastAck
 	s.InFlight = p.counts[leased]
-	if p.trouble != nil {
-		s.LastFailure = p.trouble
+	if p.giveUpFailure != nil {
+		s.LastFailure = p.giveUpFailure
 		s.Retrying = p.counts[spent]
 	}
 }

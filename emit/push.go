@@ -42,7 +42,7 @@ func newPush(r *runner) *push {
 		throttle:  r.deps.Target,
 		payloads:  r,
 		firstKind: target.First,
-		holds:     keyHolds{},
+		throttled: throttledKeys{},
 	}
 	if r.cfg.atMostOnce() {
 		p.chooser.firstKind = target.Only
@@ -59,8 +59,8 @@ func (*push) delayOf(*Batch) (time.Duration, bool) { return 0, false }
 // A key whose first batch has not failed is merely slow.
 func (*push) mayBeStuck(head *trackedBatch) bool { return head.attempts > 0 }
 
-func (p *push) heldUntil(key uint64) (time.Time, bool) {
-	until, listed := p.chooser.holds[key]
+func (p *push) throttledUntil(key uint64) (time.Time, bool) {
+	until, listed := p.chooser.throttled[key]
 	return until, listed
 }
 
@@ -75,47 +75,47 @@ func (p *push) wantsMore() bool {
 func (p *push) looksAhead() bool { return p.chooser.searching() && p.cfg.Emitter.Batch.Events <= 1 }
 
 // Under at-most-once, deliveries that were already announced are lost.
-func (p *push) enter(bs *trackedBatch, prior Prior) {
+func (p *push) enter(batch *trackedBatch, prior Prior) {
 	if p.cfg.atMostOnce() && (prior.Attempted || prior.Attempts > 0) {
-		out := bs.newOutcome(p.cfg.Now())
+		out := batch.newOutcome(p.cfg.Now())
 		out.Class = delivery.ClassTransient
 		out.Reason = "the only attempt was announced and has no outcome"
 		if !prior.Attempted {
 			out.Reason = "it was attempted before the channel became at-most-once"
 		}
-		p.run.resolve(bs, delivery.Lost, out)
+		p.run.resolve(batch, delivery.Lost, out)
 		return
 	}
 	now := time.Now()
-	free := p.run.lanes.enter(bs)
+	free := p.run.lanes.enter(batch)
 	if prior.Attempts > 0 {
-		p.resume(bs, prior, now)
+		p.resume(batch, prior, now)
 	}
 	if free {
-		p.schedule.add(bs, now)
+		p.schedule.add(batch, now)
 	}
-	if !free || bs.due.After(now) || p.looksAhead() {
-		p.run.memory.shed(bs)
+	if !free || batch.due.After(now) || p.looksAhead() {
+		p.run.memory.shed(batch)
 	}
 }
 
-// resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
-func (p *push) resume(bs *trackedBatch, prior Prior, now time.Time) {
-	bs.attempts = prior.Attempts
-	bs.firstFailed = prior.FirstFailed
-	bs.lastFailed = prior.LastFailed
-	bs.paused = prior.Paused
+// resume continues the schedule of an earlier Run, including the wait that the destination asked for.
+func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
+	batch.attempts = prior.Attempts
+	batch.firstFailed = prior.FirstFailed
+	batch.lastFailed = prior.LastFailed
+	batch.paused = prior.Paused
 	if prior.LastFailed.After(p.inherited.At) {
 		p.inherited = delivery.Attempt{At: prior.LastFailed, Class: prior.Class, Status: prior.Status, Reason: prior.Reason}
 	}
 	failed := now.Add(-max(0, p.cfg.Now().Sub(prior.LastFailed))) // a clock change must not lengthen the wait
-	bs.due = failed.Add(p.plan(bs, prior.Class, prior.RetryAfter).At.Sub(prior.LastFailed))
-	p.noteAnswer(bs, failed, prior.Status, prior.RetryAfter)
+	batch.due = failed.Add(p.plan(batch, prior.Class, prior.RetryAfter).At.Sub(prior.LastFailed))
+	p.noteResponse(batch, failed, prior.Status, prior.RetryAfter)
 }
 
-func (p *push) unblock(bs *trackedBatch, now time.Time) {
-	if !p.takeEarly(bs, now) {
-		p.schedule.add(bs, now)
+func (p *push) unblock(batch *trackedBatch, now time.Time) {
+	if !p.applyJoinResult(batch, now) {
+		p.schedule.add(batch, now)
 	}
 }
 
@@ -123,7 +123,7 @@ func (p *push) start(now time.Time) {
 	p.schedule.promoteDue(now)
 	p.giveUpBacklog(now)
 	p.startAttempts(now)
-	if len(p.chooser.holds) > 0 { // the chooser may have emptied the queue, and no result would wake the loop
+	if len(p.chooser.throttled) > 0 { // the chooser may have emptied the queue, and no result would wake the loop
 		p.run.startReads(now)
 	}
 }
@@ -136,33 +136,33 @@ func (p *push) nextStart() time.Time {
 }
 
 func (p *push) everySecond(now time.Time) {
-	p.chooser.holds.expire(now)
+	p.chooser.throttled.expire(now)
 	p.failures.watch(now, p.run.deps.Target.Status())
 }
 
 func (p *push) committed(rep report) {
 	switch {
 	case rep.kind == delivery.Attempted:
-		rep.bs.pushed.announced = true
-		p.launch(rep.bs, "")
+		rep.batch.pushed.announced = true
+		p.launch(rep.batch, "")
 	case rep.kind.Final():
-		p.finishReported(rep.bs)
+		p.finishReported(rep.batch)
 	}
 }
 
 // stop drops the at-most-once announcements that are not proposed yet.
 func (p *push) stop(now time.Time) {
-	for _, bs := range p.run.outbox.dropAnnouncements() {
-		bs.pushed.permit.End(now, target.Sent{})
-		p.run.slots.release(bs)
+	for _, batch := range p.run.outbox.dropAnnouncements() {
+		batch.pushed.permit.End(now, target.Sent{})
+		p.run.slots.release(batch)
 	}
 }
 
-func (p *push) forget(bs *trackedBatch) {
-	if bs.phase == phaseGivingUp {
+func (p *push) forget(batch *trackedBatch) {
+	if batch.phase == phaseGivingUp {
 		p.givingUp--
 	}
-	p.setLimited(bs, false)
+	p.setLimited(batch, false)
 }
 
 func (p *push) deferred() int { return len(p.schedule.notDue) + p.schedule.retries.len() }

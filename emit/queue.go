@@ -18,19 +18,19 @@ type QueueDeps interface {
 	Load(seq uint64, at event.Position) (Batch, error)
 	// PendingAfter reports whether a delivery above seq is pending.
 	PendingAfter(seq uint64) bool
-	// MayLease reports whether the replicated state has room for the leases of further events.
+	// MayLease reports whether the replicated state has capacity for the leases of further events.
 	MayLease() bool
 	// Redrive commits a copy of the event to the queue that queue.redrive names. Within the dedup window of
-	// that queue, a repeat adds no second copy.
+	// that queue, a retry adds no second copy.
 	Redrive(ctx context.Context, b *Batch) error
 }
 
 var (
-	// ErrNotServing means that this Run gives no answer. The request may have taken effect, and may be repeated.
+	// ErrNotServing means that this Run gives no response. The request may have taken effect, and may be retried.
 	ErrNotServing = errors.New("the queue is not served on this node now")
 	// ErrTooManyLeases means that the queue can lease no further event until workers acknowledge some.
-	ErrTooManyLeases = errors.New("the queue has its share of the room for leased and delayed events")
-	// ErrUnreadable means that events were leased but could not be read. A repeat would use up the attempts of more.
+	ErrTooManyLeases = errors.New("the queue has used up its quota of leased and delayed events")
+	// ErrUnreadable means that events were leased but could not be read. A retry would use up the attempts of more.
 	ErrUnreadable = errors.New("the queue's owner cannot read the events that it has leased")
 	// ErrNoQueue means that a queue does not exist, or takes no new events.
 	ErrNoQueue = errors.New("no such queue")
@@ -93,7 +93,7 @@ func (c *Control) Receive(ctx context.Context, q Receive) ([]Received, error) {
 		if len(got) > 0 {
 			p.confirm(c)
 		} else {
-			c.answer <- err
+			c.response <- err
 		}
 		return true
 	})
@@ -130,7 +130,7 @@ func (c *Control) Settle(ctx context.Context, worker string, all []Settlement) (
 			results[i] = p.settle(s, worker)
 		}
 		if mutant.On(mutant.AckBeforeCommit) && all[0].Acknowledge {
-			c.answer <- nil
+			c.response <- nil
 		} else {
 			p.confirm(c)
 		}
@@ -150,7 +150,7 @@ func (c *Control) Count(ctx context.Context) (*QueueStatus, error) {
 			return false
 		}
 		s = p.queueStatus()
-		c.answer <- nil
+		c.response <- nil
 		return true
 	})
 	if err != nil {
@@ -168,7 +168,7 @@ func (c *Control) AwaitReady(ctx context.Context, node string) bool {
 			close(previous)
 		}
 		p.watchers[node] = wake
-		c.answer <- nil
+		c.response <- nil
 		return true
 	})
 	if err == nil {
@@ -184,25 +184,25 @@ func (c *Control) AwaitReady(ctx context.Context, node string) bool {
 // ask runs try in the loop, once the Run has read the events of the settlements. After an error the loop may still be
 // running try.
 func (c *Control) ask(ctx context.Context, about []Settlement, try func(*pull, *call, time.Time) bool) error {
-	asked := &call{ctx: ctx, began: time.Now(), about: about, try: try, answer: make(chan error, 1)}
+	asked := &call{ctx: ctx, began: time.Now(), about: about, try: try, response: make(chan error, 1)}
 	err := c.call(ctx, func(r *runner) {
 		if p, ok := r.mode.(*pull); ok {
 			p.calls = append(p.calls, asked)
 		} else {
-			asked.answer <- ErrNotServing // the emitter has only just become a queue
+			asked.response <- ErrNotServing // the emitter has only just become a queue
 		}
 	})
 	if err != nil {
 		return ErrNotServing
 	}
 	select {
-	case err := <-asked.answer:
+	case err := <-asked.response:
 		return err
 	case <-c.ended:
 	case <-ctx.Done():
 	}
 	select {
-	case err := <-asked.answer: // a Run ends right after its last answer
+	case err := <-asked.response: // a Run ends right after its last response
 		return err
 	default:
 		return ErrNotServing

@@ -30,11 +30,11 @@ func TestAQueueReadsPastEventsThatHaveUsedUpTheirAttempts(t *testing.T) {
 		p := newPull(r)
 		r.mode, r.cfg.MaxWaiting = p, 100
 		r.waiting, p.counts[state] = 100, 100
-		require.Equal(t, readsOn, r.hasRoom())
+		require.Equal(t, readsOn, r.hasCapacity())
 	}
 }
 
-// No quota counts the return of an event, so repeats must cost nothing.
+// No quota counts the return of an event, so duplicate returns must cost nothing.
 func TestALeaseThatIsGivenBackTwiceAtOnceIsCommittedOnce(t *testing.T) {
 	p := newPull(newHarness(t).idleRunner(config()))
 	m := &message{trackedBatch: &trackedBatch{first: 1, last: 1, attempts: 1}, state: leased, index: -1}

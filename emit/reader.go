@@ -17,7 +17,7 @@ type reader struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running *loop.Workers
-	done    chan *readDone // has room for one read ahead and one from the spill
+	done    chan *readDone // buffers one read ahead and one from the spill
 
 	after     uint64 // the last sequence number that the loop has taken
 	busy      bool

@@ -49,7 +49,7 @@ type Supplier interface {
 	Ready() error
 	// Reserve is called just before an attempt. Afterwards the batch must have its payload.
 	Reserve() error
-	// Settle records the answer to an attempt. It leaves the deliveries to retry in the batch.
+	// Settle records the response to an attempt. It leaves the deliveries to retry in the batch.
 	Settle(Verdict)
 }
 
@@ -60,14 +60,14 @@ var (
 	errCutOff   = errors.New("interrupted") // the batch may have arrived, and the attempt does not count
 )
 
-// keyHeld and throttled are obstacles that say when to ask again.
+// keyThrottled and noPermit are obstacles that say when to ask again.
 type (
-	keyHeld   time.Duration
-	throttled struct{ again time.Time } // zero means when an attempt ends
+	keyThrottled time.Duration
+	noPermit     struct{ again time.Time } // zero means when an attempt ends
 )
 
-func (keyHeld) Error() string   { return "the destination has rate-limited its key" }
-func (throttled) Error() string { return "the throttle does not admit it" }
+func (keyThrottled) Error() string { return "the destination has rate-limited its key" }
+func (noPermit) Error() string     { return "the throttle does not admit it" }
 
 func newReplay(attempts context.Context, kind target.Kind, cfg Config, deps Deps) *Replay {
 	rule := replayRules[kind]
@@ -98,8 +98,8 @@ func (t *Turn) Send(ctx context.Context, s Supplier) error {
 			return err
 		}
 		if err != nil {
-			held, _ := errors.AsType[keyHeld](err)
-			loop.Sleep(ctx, max(time.Duration(held), replayPoll))
+			wait, _ := errors.AsType[keyThrottled](err)
+			loop.Sleep(ctx, max(time.Duration(wait), replayPoll))
 			continue
 		}
 		verdict, next := budget.charge(res)
@@ -112,7 +112,7 @@ func (t *Turn) Send(ctx context.Context, s Supplier) error {
 	return nil
 }
 
-// attempt returns the destination's answer, or the obstacle. A batch that has become empty counts as accepted.
+// attempt returns the destination's response, or the obstacle. A batch that has become empty counts as accepted.
 func (p *Replay) attempt(ctx context.Context, b *Batch, s Supplier) (Result, error) {
 	p.slots.acquire(b.First)
 	defer p.slots.release()
@@ -146,7 +146,7 @@ func (p *Replay) attempt(ctx context.Context, b *Batch, s Supplier) (Result, err
 	return sent.Result, nil
 }
 
-// awaitPermit keeps the slot while it waits, so that the oldest batches stay first. A held key is the exception, because
+// awaitPermit keeps the slot while it waits, so that the oldest batches stay first. A throttled key is the exception, because
 // other keys can use the slot.
 func (p *Replay) awaitPermit(ctx context.Context, b *Batch, s Supplier) (target.Permit, error) {
 	if err := p.pace(ctx, len(b.Deliveries)); err != nil {
@@ -154,11 +154,11 @@ func (p *Replay) awaitPermit(ctx context.Context, b *Batch, s Supplier) (target.
 	}
 	for ctx.Err() == nil {
 		permit, err := p.admit(ctx, b, s)
-		if _, held := errors.AsType[keyHeld](err); err == nil || held || !p.rule.waits {
+		if _, throttled := errors.AsType[keyThrottled](err); err == nil || throttled || !p.rule.waits {
 			return permit, err
 		}
 		wait := replayPoll
-		if t, ok := errors.AsType[throttled](err); ok {
+		if t, ok := errors.AsType[noPermit](err); ok {
 			wait = min(max(time.Until(t.again), admitPoll), replayPoll)
 		}
 		loop.Sleep(ctx, wait)
@@ -174,14 +174,14 @@ func (p *Replay) admit(ctx context.Context, b *Batch, s Supplier) (none target.P
 	if err := s.Ready(); err != nil || len(b.Deliveries) == 0 {
 		return none, err
 	}
-	if !p.rule.passesHolds {
-		if held := p.deps.Control.Held(ctx, b.Deliveries); held > 0 {
-			return none, keyHeld(held)
+	if !p.rule.ignoresThrottledKeys {
+		if wait := p.deps.Control.ThrottledFor(ctx, b.Deliveries); wait > 0 {
+			return none, keyThrottled(wait)
 		}
 	}
 	permit, again := p.deps.Target.Admit(time.Now(), target.Request{Kind: p.kind})
 	if !permit.Granted() {
-		return none, throttled{again}
+		return none, noPermit{again}
 	}
 	return permit, nil
 }

@@ -18,10 +18,10 @@ import (
 	"penstock/internal/spec"
 )
 
-// graveyard is the authority over the dead letters of one emitter, in memory.
-type graveyard struct {
+// memoryLetters is the authority over the dead letters of one emitter, in memory.
+type memoryLetters struct {
 	mu         sync.Mutex
-	letters    []*grave
+	letters    []*storedLetter
 	maxRetries uint32
 	claims     int
 	stale      int
@@ -32,24 +32,24 @@ type graveyard struct {
 	volume     []ReplayResult
 }
 
-type grave struct {
+type storedLetter struct {
 	OpenLetter
 	state    delivery.LetterState // open, resolved
 	holder   [16]byte
 	underWay bool // in this process
 }
 
-func newGraveyard(n int) *graveyard {
-	g := &graveyard{maxRetries: 5}
+func newMemoryLetters(n int) *memoryLetters {
+	g := &memoryLetters{maxRetries: 5}
 	for i := range n {
-		g.letters = append(g.letters, &grave{state: delivery.LetterOpen, OpenLetter: OpenLetter{
+		g.letters = append(g.letters, &storedLetter{state: delivery.LetterOpen, OpenLetter: OpenLetter{
 			ID: fmt.Sprintf("id%d", i+1), Seq: uint64(i + 1), BatchID: fmt.Sprintf("c%d", i/2),
 		}})
 	}
 	return g
 }
 
-func (g *graveyard) Replayable(_ context.Context, after uint64, limit int) (out []OpenLetter, err error) {
+func (g *memoryLetters) Replayable(_ context.Context, after uint64, limit int) (out []OpenLetter, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
@@ -62,10 +62,10 @@ func (g *graveyard) Replayable(_ context.Context, after uint64, limit int) (out 
 	return out, nil
 }
 
-func (g *graveyard) Stamp() int64 { return time.Now().UnixNano() }
+func (g *memoryLetters) Stamp() int64 { return time.Now().UnixNano() }
 
 // change edits the letters while a Replayer runs.
-func (g *graveyard) change(edit func(*grave), seqs ...int) {
+func (g *memoryLetters) change(edit func(*storedLetter), seqs ...int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, seq := range seqs {
@@ -73,7 +73,7 @@ func (g *graveyard) change(edit func(*grave), seqs ...int) {
 	}
 }
 
-func (g *graveyard) Find(_ context.Context, id string) (OpenLetter, delivery.LetterState, error) {
+func (g *memoryLetters) Find(_ context.Context, id string) (OpenLetter, delivery.LetterState, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
@@ -87,7 +87,7 @@ func (g *graveyard) Find(_ context.Context, id string) (OpenLetter, delivery.Let
 	return OpenLetter{}, delivery.LetterNotFound, nil
 }
 
-func (g *graveyard) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter, err error) {
+func (g *memoryLetters) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.readErr != nil {
@@ -101,7 +101,7 @@ func (g *graveyard) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter
 	return out, nil
 }
 
-func (g *graveyard) Load(_ context.Context, letters []OpenLetter) (out []Delivery, err error) {
+func (g *memoryLetters) Load(_ context.Context, letters []OpenLetter) (out []Delivery, err error) {
 	for _, l := range letters {
 		if l.Seq == g.unreadable {
 			return nil, errors.New("bad checksum")
@@ -111,7 +111,7 @@ func (g *graveyard) Load(_ context.Context, letters []OpenLetter) (out []Deliver
 	return out, nil
 }
 
-func (g *graveyard) Claim(_ context.Context, c Claim, seqs []uint64) (out []delivery.LetterState, err error) {
+func (g *memoryLetters) Claim(_ context.Context, c Claim, seqs []uint64) (out []delivery.LetterState, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.claims++
@@ -135,7 +135,7 @@ func (g *graveyard) Claim(_ context.Context, c Claim, seqs []uint64) (out []deli
 	return out, nil
 }
 
-func (g *graveyard) Release(_ context.Context, c Claim, seqs []uint64) error {
+func (g *memoryLetters) Release(_ context.Context, c Claim, seqs []uint64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, seq := range seqs {
@@ -146,7 +146,7 @@ func (g *graveyard) Release(_ context.Context, c Claim, seqs []uint64) error {
 	return nil
 }
 
-func (g *graveyard) Over(c Claim, seqs []uint64) {
+func (g *memoryLetters) Over(c Claim, seqs []uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, seq := range seqs {
@@ -156,7 +156,7 @@ func (g *graveyard) Over(c Claim, seqs []uint64) {
 	}
 }
 
-func (g *graveyard) ReleaseStale(context.Context) error {
+func (g *memoryLetters) ReleaseStale(context.Context) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stale++
@@ -168,13 +168,13 @@ func (g *graveyard) ReleaseStale(context.Context) error {
 	return nil
 }
 
-func (g *graveyard) Resolved(_ context.Context, results []ReplayResult) {
+func (g *memoryLetters) Resolved(_ context.Context, results []ReplayResult) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.volume = append(g.volume, results...)
 }
 
-func (g *graveyard) Propose(_ context.Context, outcomes []Outcome) error {
+func (g *memoryLetters) Propose(_ context.Context, outcomes []Outcome) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.proposeErr != nil {
@@ -194,7 +194,7 @@ func (g *graveyard) Propose(_ context.Context, outcomes []Outcome) error {
 	return nil
 }
 
-func (g *graveyard) open() (n int) {
+func (g *memoryLetters) open() (n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
@@ -205,7 +205,7 @@ func (g *graveyard) open() (n int) {
 	return n
 }
 
-func replayer(t *testing.T, w *harness, g *graveyard, change ...func(*ReplayConfig)) *Replayer {
+func replayer(t *testing.T, w *harness, g *memoryLetters, change ...func(*ReplayConfig)) *Replayer {
 	t.Helper()
 	cfg := ReplayConfig{Config: config()}
 	for _, c := range change {
@@ -228,7 +228,7 @@ var operator = Claim{ID: [16]byte{1}}
 
 func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(50)
+		w, g := newHarness(t), newMemoryLetters(50)
 		g.letters[10].Poison = true
 		g.letters[11].state = delivery.LetterResolved
 		g.letters[12].holder = [16]byte{9}
@@ -272,7 +272,7 @@ func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 
 func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(20)
+		w, g := newHarness(t), newMemoryLetters(20)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			loop.Sleep(ctx, time.Second)
 			return Result{OK: true}
@@ -299,7 +299,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 
 func TestK21ATimeoutIsUnknownAndTheReplayContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
+		w, g := newHarness(t), newMemoryLetters(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First == 2 {
 				loop.Sleep(ctx, 10*time.Second)
@@ -325,7 +325,7 @@ func TestK21ATimeoutIsUnknownAndTheReplayContinues(t *testing.T) {
 
 func TestWithoutQuorumNothingIsDispatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(3)
+		w, g := newHarness(t), newMemoryLetters(3)
 		g.claimErr = errors.New("no leader")
 		r := replayer(t, w, g)
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
@@ -343,7 +343,7 @@ func TestWithoutQuorumNothingIsDispatched(t *testing.T) {
 
 func TestAnOutcomeThatIsNotCommittedIsUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(1)
+		w, g := newHarness(t), newMemoryLetters(1)
 		g.proposeErr = ErrStaleEpoch
 		r := replayer(t, w, g)
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
@@ -355,7 +355,7 @@ func TestAnOutcomeThatIsNotCommittedIsUnknown(t *testing.T) {
 
 func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(40)
+		w, g := newHarness(t), newMemoryLetters(40)
 		g.letters[39].Poison = true
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
 		r := replayer(t, w, g)
@@ -393,7 +393,7 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 
 func TestScheduledReplayIsRampedAndRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(1000)
+		w, g := newHarness(t), newMemoryLetters(1000)
 		r := replayer(t, w, g)
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
@@ -413,7 +413,7 @@ func TestScheduledReplayIsRampedAndRateLimited(t *testing.T) {
 
 func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(100)
+		w, g := newHarness(t), newMemoryLetters(100)
 		w.deliver = result(transient())
 		r := replayer(t, w, g)
 		for !r.deps.Target.Status().Open {
@@ -433,7 +433,7 @@ func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 }
 
 // share marks every letter as part of a batch of several events.
-func (g *graveyard) share() {
+func (g *memoryLetters) share() {
 	for _, l := range g.letters {
 		l.Shared = true
 	}
@@ -442,7 +442,7 @@ func (g *graveyard) share() {
 // Events sent in one batch are replayed in one batch. Poison is replayed separately, so the rest needs no force.
 func TestPoisonOfABatchDoesNotHoldUpTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(6)
+		w, g := newHarness(t), newMemoryLetters(6)
 		g.share()
 		g.letters[1].Poison, g.letters[2].Poison = true, true // of c0 and c1
 		r := replayer(t, w, g)
@@ -471,7 +471,7 @@ func TestPoisonOfABatchDoesNotHoldUpTheRest(t *testing.T) {
 // A replay must know all members of a batch, because the destination would mistake a part for the whole.
 func TestNothingOfABatchIsSentWhenTheRestIsNotKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
+		w, g := newHarness(t), newMemoryLetters(2)
 		g.share()
 		g.readErr = errors.New("not applied yet")
 		r := replayer(t, w, g)
@@ -494,7 +494,7 @@ func TestNothingOfABatchIsSentWhenTheRestIsNotKnown(t *testing.T) {
 // scheduled replays.
 func TestBatchIsNotClaimedIfOneLetterHasNoReplaysLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(4)
+		w, g := newHarness(t), newMemoryLetters(4)
 		g.share()
 		g.letters[0].Redeliveries = g.maxRetries
 		r := replayer(t, w, g)
@@ -516,7 +516,7 @@ func TestBatchIsNotClaimedIfOneLetterHasNoReplaysLeft(t *testing.T) {
 // A replay to another emitter ends with its request, while the emitter keeps running and still owns the letters.
 func TestNextScanReleasesTheClaimsOfAnInterruptedReplayToAnotherEmitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
+		w, g := newHarness(t), newMemoryLetters(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First == 1 {
 				<-ctx.Done()
@@ -541,9 +541,9 @@ func TestNextScanReleasesTheClaimsOfAnInterruptedReplayToAnotherEmitter(t *testi
 	})
 }
 
-func TestABatchIsReplayedWhole(t *testing.T) { // P6, S12
+func TestABatchIsReplayedWhole(t *testing.T) { // P6
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(6)
+		w, g := newHarness(t), newMemoryLetters(6)
 		g.share()
 		w.deliver = func(_ context.Context, c *Batch) Result { return Result{OK: c.Several()} }
 		r := replayer(t, w, g)
@@ -562,20 +562,20 @@ func TestABatchIsReplayedWhole(t *testing.T) { // P6, S12
 
 func TestCloseCutsOffAndSaysUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(1)
+		w, g := newHarness(t), newMemoryLetters(1)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			<-ctx.Done()
 			return transient()
 		}
 		r := replayer(t, w, g)
-		answer := make(chan []ReplayStatus)
+		response := make(chan []ReplayStatus)
 		go func() {
 			all, _ := r.Replay(t.Context(), operator, []string{"id1"}, false)
-			answer <- all
+			response <- all
 		}()
 		synctest.Wait()
 		go r.Close()
-		require.Equal(t, []ReplayState{ReplayUnknown}, states(<-answer))
+		require.Equal(t, []ReplayState{ReplayUnknown}, states(<-response))
 		require.Zero(t, g.letters[0].Redeliveries, "a cut-off attempt costs nothing")
 		synctest.Wait()
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
@@ -584,7 +584,7 @@ func TestCloseCutsOffAndSaysUnknown(t *testing.T) {
 	})
 }
 
-func TestAnAnswerThatDoesNotAddUpIsRefused(t *testing.T) { // K20
+func TestAResponseThatDoesNotAddUpIsRejected(t *testing.T) {
 	_, err := CountReplay([]string{"a", "b"}, []ReplayStatus{{ID: "a", State: ReplayDelivered}})
 	require.Error(t, err)
 	_, err = CountReplay([]string{"a"}, []ReplayStatus{{ID: "b", State: ReplayDelivered}})
@@ -596,7 +596,7 @@ func TestAnAnswerThatDoesNotAddUpIsRefused(t *testing.T) { // K20
 // A replay that is still queued when the emitter stops, for example for a pause, is not in flight.
 func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(20)
+		w, g := newHarness(t), newMemoryLetters(20)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			loop.Sleep(ctx, time.Second)
 			return Result{OK: true}
@@ -618,7 +618,7 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 
 func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(3)
+		w, g := newHarness(t), newMemoryLetters(3)
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
 		r.deps.Paused = func() string {
 			if len(w.order()) > 0 {
@@ -637,7 +637,7 @@ func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 
 func TestADryRunOnAnAtMostOnceChannelSaysForbidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
+		w, g := newHarness(t), newMemoryLetters(2)
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Semantics = spec.AtMostOnce })
 		for _, dryRun := range []bool{true, false} {
 			all, err := r.Replay(t.Context(), operator, []string{"id1"}, dryRun)

@@ -6,15 +6,15 @@ import (
 	"encoding/hex"
 )
 
-// Choice is the answer of the receiving emitter's selection for one dead letter. The zero value sends it.
+// Choice is the decision of the receiving emitter's selection for one dead letter. The zero value sends it.
 type Choice struct {
 	// Filtered means that its own emitter does not select it. The replay closes it.
 	Filtered bool
-	// Refusal says why it is neither sent nor closed. It quotes no payload.
-	Refusal string
+	// Rejection says why it is neither sent nor closed. It quotes no payload.
+	Rejection string
 }
 
-// choose divides the letters of one batch into a group to send and a group to close. It answers the refused ones.
+// choose divides the letters of one batch into a group to send and a group to close. It reports the rejected ones.
 func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups []replayGroup, err error) {
 	choices := make([]Choice, len(letters))
 	g.letters = letters
@@ -30,8 +30,8 @@ func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups [
 	filtered.filtered = true
 	for i, l := range g.letters {
 		switch c := choices[i]; {
-		case c.Refusal != "":
-			g.answer(ReplayStatus{ID: l.ID, State: ReplayForbidden, Detail: "not sent: " + c.Refusal})
+		case c.Rejection != "":
+			g.respond(ReplayStatus{ID: l.ID, State: ReplayForbidden, Detail: "not sent: " + c.Rejection})
 		case c.Filtered:
 			filtered.letters = append(filtered.letters, l)
 		default:
@@ -54,7 +54,7 @@ func (g replayGroup) choose(ctx context.Context, letters []OpenLetter) (groups [
 }
 
 // renamePart gives a part of a batch an id of its own. Under the batch's id, a destination would take a later replay
-// of the rest for a repeat.
+// of the rest for a duplicate.
 func renamePart(letters []OpenLetter) {
 	h := sha256.New()
 	for _, l := range letters {

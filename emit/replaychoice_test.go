@@ -12,68 +12,68 @@ import (
 	"penstock/internal/foreign"
 )
 
-// troubled is a graveyard that notes its outcomes, and whose methods can fail.
-type troubled struct {
-	*graveyard
+// faultyLetters is a memoryLetters that notes its outcomes, and whose methods can fail.
+type faultyLetters struct {
+	*memoryLetters
 	outcomes []Outcome
 	fails    map[string]int // how often each method still fails
 }
 
-func (g *troubled) fail(method string) error {
+func (g *faultyLetters) fail(method string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.fails[method]--
 	if g.fails[method] >= 0 {
-		return errRefused
+		return errRejected
 	}
 	return nil
 }
 
-func (g *troubled) Propose(ctx context.Context, outcomes []Outcome) error {
+func (g *faultyLetters) Propose(ctx context.Context, outcomes []Outcome) error {
 	if err := g.fail("Propose"); err != nil {
 		return err
 	}
 	g.mu.Lock()
 	g.outcomes = append(g.outcomes, outcomes...)
 	g.mu.Unlock()
-	return g.graveyard.Propose(ctx, outcomes)
+	return g.memoryLetters.Propose(ctx, outcomes)
 }
 
-func (g *troubled) Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error) {
+func (g *faultyLetters) Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error) {
 	if err := g.fail("Find"); err != nil {
 		return OpenLetter{}, delivery.LetterOpen, err
 	}
-	return g.graveyard.Find(ctx, id)
+	return g.memoryLetters.Find(ctx, id)
 }
 
-func (g *troubled) Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error) {
-	all, _ := g.graveyard.Load(ctx, letters)
+func (g *faultyLetters) Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error) {
+	all, _ := g.memoryLetters.Load(ctx, letters)
 	if g.fail("Load a part") != nil {
 		return all[1:], nil
 	}
 	return all, g.fail("Load")
 }
 
-func (g *troubled) Claim(ctx context.Context, c Claim, seqs []uint64) ([]delivery.LetterState, error) {
-	all, _ := g.graveyard.Claim(ctx, c, seqs)
+func (g *faultyLetters) Claim(ctx context.Context, c Claim, seqs []uint64) ([]delivery.LetterState, error) {
+	all, _ := g.memoryLetters.Claim(ctx, c, seqs)
 	if g.fail("Claim a part") != nil {
 		return all[1:], nil
 	}
 	return all, g.fail("Claim")
 }
 
-func (g *troubled) ReleaseStale(context.Context) error { return g.fail("ReleaseStale") }
+func (g *faultyLetters) ReleaseStale(context.Context) error { return g.fail("ReleaseStale") }
 
-func (g *troubled) claimed() (n int) {
-	g.change(func(l *grave) { n += int(l.holder[0]) }, 1, 2, 3)
+func (g *faultyLetters) claimed() (n int) {
+	g.change(func(l *storedLetter) { n += int(l.holder[0]) }, 1, 2, 3)
 	return n
 }
 
 // withBatchOfLetters has three dead letters of one batch. choose may be nil.
-func withBatchOfLetters(t *testing.T, choose func(context.Context, []OpenLetter) ([]Choice, error), test func(*testing.T, *harness, *troubled, *Replayer)) {
+func withBatchOfLetters(t *testing.T, choose func(context.Context, []OpenLetter) ([]Choice, error), test func(*testing.T, *harness, *faultyLetters, *Replayer)) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), &troubled{graveyard: newGraveyard(3), fails: map[string]int{}}
-		g.change(func(l *grave) { l.Shared, l.BatchID = true, "batch" }, 1, 2, 3)
+		w, g := newHarness(t), &faultyLetters{memoryLetters: newMemoryLetters(3), fails: map[string]int{}}
+		g.change(func(l *storedLetter) { l.Shared, l.BatchID = true, "batch" }, 1, 2, 3)
 		deps := ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Target: w.target(config())}, Letters: g}
 		deps.Choose = choose
 		r, err := NewReplayer(t.Context(), ReplayConfig{Config: config()}, deps)
@@ -94,8 +94,8 @@ func choices(all ...Choice) func(context.Context, []OpenLetter) ([]Choice, error
 	return func(context.Context, []OpenLetter) ([]Choice, error) { return all, nil }
 }
 
-func TestAReplaySendsClosesOrRefusesEachLetterAsTheSelectionSays(t *testing.T) {
-	withBatchOfLetters(t, choices(Choice{}, Choice{Filtered: true}, Choice{Refusal: "no"}), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+func TestAReplaySendsClosesOrRejectsEachLetterAsTheSelectionSays(t *testing.T) {
+	withBatchOfLetters(t, choices(Choice{}, Choice{Filtered: true}, Choice{Rejection: "no"}), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		require.Equal(t, []ReplayState{ReplayWould, ReplayWouldFilter, ReplayForbidden}, replayAll(t, r, operator, true))
 		require.Zero(t, g.claims)
 		require.Equal(t, []ReplayState{ReplayDelivered, ReplayFiltered, ReplayForbidden}, replayAll(t, r, operator, false))
@@ -111,8 +111,8 @@ func TestAReplaySendsClosesOrRefusesEachLetterAsTheSelectionSays(t *testing.T) {
 
 func TestEachPartOfABatchIsSentUnderAnIDOfItsOwn(t *testing.T) {
 	var ids []string
-	for _, choose := range [][]Choice{{{}, {}, {}}, {{Refusal: "no"}, {}, {}}, {{}, {}, {Refusal: "no"}}} {
-		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, _ *troubled, r *Replayer) {
+	for _, choose := range [][]Choice{{{}, {}, {}}, {{Rejection: "no"}, {}, {}}, {{}, {}, {Rejection: "no"}}} {
+		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, _ *faultyLetters, r *Replayer) {
 			replayAll(t, r, operator, false)
 			require.NotContains(t, ids, w.order()[0])
 			ids = append(ids, w.order()...)
@@ -122,8 +122,8 @@ func TestEachPartOfABatchIsSentUnderAnIDOfItsOwn(t *testing.T) {
 }
 
 func TestASelectionThatFailsLetsNothingThroughUnlessItIsIgnored(t *testing.T) {
-	fails := func(context.Context, []OpenLetter) ([]Choice, error) { return nil, errRefused }
-	withBatchOfLetters(t, fails, func(t *testing.T, w *harness, _ *troubled, r *Replayer) {
+	fails := func(context.Context, []OpenLetter) ([]Choice, error) { return nil, errRejected }
+	withBatchOfLetters(t, fails, func(t *testing.T, w *harness, _ *faultyLetters, r *Replayer) {
 		require.Equal(t, []ReplayState{ReplayNotDelivered, ReplayNotDelivered, ReplayNotDelivered}, replayAll(t, r, operator, false))
 		require.Empty(t, w.order())
 		require.Equal(t, ReplayDelivered, replayAll(t, r, Claim{ID: operator.ID, IgnoreFilter: true}, false)[0])
@@ -132,7 +132,7 @@ func TestASelectionThatFailsLetsNothingThroughUnlessItIsIgnored(t *testing.T) {
 
 func TestAReplayThatFailsBeforeItsAttemptSendsNothingAndKeepsNoClaim(t *testing.T) {
 	for _, method := range []string{"Find", "Claim", "Claim a part", "Load", "Load a part"} {
-		withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 			g.fails[method] = 100
 			require.Equal(t, []ReplayState{ReplayNotDelivered, ReplayNotDelivered, ReplayNotDelivered}, replayAll(t, r, operator, false), method)
 			require.Empty(t, w.order(), method)
@@ -143,7 +143,7 @@ func TestAReplayThatFailsBeforeItsAttemptSendsNothingAndKeepsNoClaim(t *testing.
 
 func TestABatchIsClaimedWholeOrNotAtAll(t *testing.T) {
 	for _, choose := range [][]Choice{{{}, {}, {}}, {{Filtered: true}, {Filtered: true}, {Filtered: true}}} {
-		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 			g.letters[2].holder = [16]byte{8}
 			require.Equal(t, []ReplayState{ReplayInProgress, ReplayInProgress, ReplayInProgress}, replayAll(t, r, operator, false))
 			require.Empty(t, w.order())
@@ -154,7 +154,7 @@ func TestABatchIsClaimedWholeOrNotAtAll(t *testing.T) {
 }
 
 func TestTheResultOfAReplayIsProposedUntilItIsCommittedAndThenReachesTheVolume(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		g.fails["Propose"] = 3
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400, Reason: "bad\n", Body: foreign.Stored([]byte("body"))})
 		require.Equal(t, ReplayNotDelivered, replayAll(t, r, operator, false)[0])
@@ -170,7 +170,7 @@ func TestTheResultOfAReplayIsProposedUntilItIsCommittedAndThenReachesTheVolume(t
 }
 
 func TestAReplayerIsPreparedOnlyWhenItsOldClaimsAreReleased(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		g.fails["ReleaseStale"] = 5
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
@@ -180,8 +180,8 @@ func TestAReplayerIsPreparedOnlyWhenItsOldClaimsAreReleased(t *testing.T) {
 	})
 }
 
-func TestEachMissingPartOfAReplayerIsRefused(t *testing.T) {
-	w, g := newHarness(t), newGraveyard(0)
+func TestEachMissingPartOfAReplayerIsRejected(t *testing.T) {
+	w, g := newHarness(t), newMemoryLetters(0)
 	for i, drop := range []func(*ReplayConfig, *ReplayDeps){
 		func(_ *ReplayConfig, d *ReplayDeps) { d.Proposer = nil }, func(_ *ReplayConfig, d *ReplayDeps) { d.Lease = nil },
 		func(_ *ReplayConfig, d *ReplayDeps) { d.Target = nil }, func(_ *ReplayConfig, d *ReplayDeps) { d.Letters = nil },

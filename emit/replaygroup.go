@@ -27,8 +27,8 @@ type replayGroup struct {
 	undelivered string // describes its first letter that stays open
 }
 
-// errAnswered is the obstacle of a group whose letters have their statuses already.
-var errAnswered = errors.New("not sent")
+// errResponded is the obstacle of a group whose letters have their statuses already.
+var errResponded = errors.New("not sent")
 
 func (g *replayGroup) seqs() []uint64 {
 	seqs := make([]uint64, len(g.letters))
@@ -38,7 +38,7 @@ func (g *replayGroup) seqs() []uint64 {
 	return seqs
 }
 
-func (g *replayGroup) answer(s ReplayStatus) {
+func (g *replayGroup) respond(s ReplayStatus) {
 	if g.undelivered == "" && s.State != ReplayDelivered && s.State != ReplayResolved && s.State != ReplayFiltered {
 		g.undelivered = "dead letter " + s.ID + ", which was not delivered"
 	}
@@ -47,7 +47,7 @@ func (g *replayGroup) answer(s ReplayStatus) {
 
 func (g *replayGroup) all(state ReplayState, detail string) {
 	for _, l := range g.letters {
-		g.answer(ReplayStatus{ID: l.ID, State: state, Detail: detail})
+		g.respond(ReplayStatus{ID: l.ID, State: state, Detail: detail})
 	}
 }
 
@@ -87,10 +87,10 @@ func (g *replayGroup) send(ctx context.Context, turn *Turn) error {
 		defer g.running.Done()
 		err = turn.Send(ctx, g)
 	}
-	_, held := errors.AsType[keyHeld](err)
-	_, later := errors.AsType[throttled](err)
+	_, throttled := errors.AsType[keyThrottled](err)
+	_, later := errors.AsType[noPermit](err)
 	switch {
-	case err == nil, later, held, errors.Is(err, errAnswered):
+	case err == nil, later, throttled, errors.Is(err, errResponded):
 	case errors.Is(err, errCutOff):
 		g.deps.Letters.Over(g.claim, g.seqs())
 		g.all(ReplayUnknown, "interrupted; look up the id for the result")
@@ -108,7 +108,7 @@ func (g *replayGroup) Ready() error {
 	if g.to.Paused != nil {
 		if name := g.to.Paused(); name != "" {
 			g.all(ReplayForbidden, PausedDetail(name))
-			return errAnswered
+			return errResponded
 		}
 	}
 	if !g.filtered {
@@ -118,7 +118,7 @@ func (g *replayGroup) Ready() error {
 		return err
 	}
 	g.finish(Result{OK: true})
-	return errAnswered
+	return errResponded
 }
 
 // Reserve implements Supplier.
@@ -179,9 +179,9 @@ func (g *replayGroup) claimAll() error {
 		if states[i] == delivery.LetterOpen {
 			s = ReplayStatus{ID: l.ID, State: ReplayInProgress, Detail: "another dead letter of the same batch is unavailable"}
 		}
-		g.answer(s)
+		g.respond(s)
 	}
-	return errAnswered
+	return errResponded
 }
 
 func (g *replayGroup) release(seqs []uint64) {
@@ -222,7 +222,7 @@ func (g *replayGroup) finishCopy(res Result) {
 			status.Detail = oneLine(res.Reason)
 		}
 		g.log.Info("dead letter copied", "id", l.ID, "to", g.to.Name, "result", status.State)
-		g.answer(status)
+		g.respond(status)
 	}
 }
 
@@ -235,7 +235,7 @@ func (g *replayGroup) finish(res Result) {
 	var outcomes []Outcome
 	for run, res := range res.Runs(g.batch.Deliveries) {
 		out, _ := g.outcomeOf(res, at)
-		for _, p := range stretches(run) {
+		for _, p := range contiguousRanges(run) {
 			if len(outcomes) >= reasonsPerReplay {
 				out.Reason = ""
 			}
@@ -263,7 +263,7 @@ func (g *replayGroup) finish(res Result) {
 		} else {
 			g.log.Info("dead letter replayed", "id", l.ID, "result", status.State, "status", res.Status, "reason", out.Reason)
 		}
-		g.answer(status)
+		g.respond(status)
 	}
 	g.deps.Letters.Resolved(context.WithoutCancel(g.attempts), results)
 }

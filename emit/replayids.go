@@ -67,7 +67,7 @@ func (r *Replayer) replayIDs(ctx, open context.Context, request replayGroup, ids
 	return a.inOrder(ids), nil
 }
 
-// findGroups returns the groups to replay, in log order. It answers the ids that cannot be replayed.
+// findGroups returns the groups to replay, in log order. It reports the ids that cannot be replayed.
 func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []string) (groups []replayGroup) {
 	taken := map[string]bool{} // handled already, possibly as siblings
 	unread := ""
@@ -105,7 +105,7 @@ func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []st
 	return r.leaveOutBehindRunning(groups, running)
 }
 
-// leaveOutBehindRunning answers the groups that would overtake a requested letter which another replay is sending.
+// leaveOutBehindRunning reports and removes the groups that would overtake a requested letter which another replay is sending.
 func (r *Replayer) leaveOutBehindRunning(groups, running []replayGroup) []replayGroup {
 	return slices.DeleteFunc(groups, func(g replayGroup) bool {
 		lanes := LaneKeys(r.cfg.Order, g.batch.Deliveries)
@@ -121,11 +121,11 @@ func (r *Replayer) leaveOutBehindRunning(groups, running []replayGroup) []replay
 	})
 }
 
-// lettersOf returns the letters to replay for an id. It answers an id that may not be replayed. The state machine checks
+// lettersOf returns the letters to replay for an id. It reports an id that may not be replayed. The state machine checks
 // the same for a claim, but a dry run makes no claim.
 func (r *Replayer) lettersOf(ctx context.Context, request replayGroup, id string) (_ []OpenLetter, inProgress bool, err error) {
 	l, state, err := r.deps.Letters.Find(ctx, id)
-	refusal := ReplayStatus{ID: id, State: ReplayForbidden}
+	rejection := ReplayStatus{ID: id, State: ReplayForbidden}
 	switch {
 	case err != nil:
 		return nil, false, err
@@ -133,19 +133,19 @@ func (r *Replayer) lettersOf(ctx context.Context, request replayGroup, id string
 		request.report(ReplayStatus{ID: id, State: ReplayInProgress})
 		return []OpenLetter{l}, true, nil
 	case state != delivery.LetterOpen:
-		refusal.State = stateOf(state)
+		rejection.State = stateOf(state)
 	case r.cfg.Semantics == spec.AtMostOnce:
-		refusal.Detail = "an at-most-once channel does not allow replays"
+		rejection.Detail = "an at-most-once channel does not allow replays"
 	case l.Poison && !request.claim.Force:
-		refusal.Detail = "poison is replayed only with force"
+		rejection.Detail = "poison is replayed only with force"
 	default:
 		all, err := r.together(ctx, l)
 		if !errors.Is(err, errResolved) {
 			return all, false, err
 		}
-		refusal.State = ReplayResolved
+		rejection.State = ReplayResolved
 	}
-	request.report(refusal)
+	request.report(rejection)
 	return nil, false, nil
 }
 

@@ -14,7 +14,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func (g *graveyard) ids() (ids []string) {
+func (g *memoryLetters) ids() (ids []string) {
 	for _, l := range g.letters {
 		ids = append(ids, l.ID)
 	}
@@ -30,7 +30,7 @@ func replayOf(t *testing.T, r *Replayer, ids ...string) []ReplayStatus {
 
 func TestAReplayToAnotherEmitterStartsNothingAfterItsRequestHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own, other, g := newHarness(t), newHarness(t), newGraveyard(MaxReplayIDs)
+		own, other, g := newHarness(t), newHarness(t), newMemoryLetters(MaxReplayIDs)
 		other.deliver = acceptAfter(time.Second)
 		r, to := replayer(t, own, g), Receiver{Name: "other", Target: other.target(config())}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
@@ -45,7 +45,7 @@ func TestAReplayToAnotherEmitterStartsNothingAfterItsRequestHasEnded(t *testing.
 
 func TestAllRequestsByIDShareFourSlotsAndLeaveTheScheduleItsOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(7)
+		w, g := newHarness(t), newMemoryLetters(7)
 		w.deliver = acceptAfter(time.Second)
 		r := replayer(t, w, g)
 		for _, id := range g.ids()[1:] {
@@ -70,7 +70,7 @@ func TestAClosingReplayerGivesItsAttemptsTheGraceOfItsEmitter(t *testing.T) {
 		{ErrHandover, 2 * time.Second, time.Second, 2 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w, g, cfg, hurry := newHarness(t), newGraveyard(2), config(), make(chan struct{})
+			w, g, cfg, hurry := newHarness(t), newMemoryLetters(2), config(), make(chan struct{})
 			cfg.Hurry, w.deliver = hurry, acceptAfter(c.attempt)
 			defer time.AfterFunc(c.hurry, func() { close(hurry) }).Stop()
 			ctx, cancel := context.WithCancelCause(t.Context())
@@ -88,47 +88,47 @@ func TestAClosingReplayerGivesItsAttemptsTheGraceOfItsEmitter(t *testing.T) {
 	}
 }
 
-// meddled is a graveyard in which something happens just before each claim. It notes the releases.
-type meddled struct {
-	*graveyard
+// hookedLetters is a memoryLetters in which something happens just before each claim. It notes the releases.
+type hookedLetters struct {
+	*memoryLetters
 	before   func()
 	released [][]uint64
 }
 
-func (g *meddled) Claim(ctx context.Context, c Claim, seqs []uint64) ([]delivery.LetterState, error) {
+func (g *hookedLetters) Claim(ctx context.Context, c Claim, seqs []uint64) ([]delivery.LetterState, error) {
 	g.before()
-	return g.graveyard.Claim(ctx, c, seqs)
+	return g.memoryLetters.Claim(ctx, c, seqs)
 }
 
-func (g *meddled) Release(ctx context.Context, c Claim, seqs []uint64) error {
+func (g *hookedLetters) Release(ctx context.Context, c Claim, seqs []uint64) error {
 	g.released = append(g.released, seqs)
-	return g.graveyard.Release(ctx, c, seqs)
+	return g.memoryLetters.Release(ctx, c, seqs)
 }
 
 func TestAReplayThatIsStoppedAtItsClaimSaysWhyAndReleasesOnlyWhatItMayHold(t *testing.T) {
-	discard := func(seqs ...int) func(*harness, *graveyard, *Replayer) {
-		return func(_ *harness, g *graveyard, _ *Replayer) {
-			g.change(func(l *grave) { l.state = delivery.LetterResolved }, seqs...)
+	discard := func(seqs ...int) func(*harness, *memoryLetters, *Replayer) {
+		return func(_ *harness, g *memoryLetters, _ *Replayer) {
+			g.change(func(l *storedLetter) { l.state = delivery.LetterResolved }, seqs...)
 		}
 	}
 	for _, c := range []struct {
-		happens  func(*harness, *graveyard, *Replayer)
+		happens  func(*harness, *memoryLetters, *Replayer)
 		state    ReplayState
 		detail   string
 		released [][]uint64
 	}{
 		{discard(1, 2), ReplayResolved, "", nil},
 		{discard(2), ReplayInProgress, "same batch", [][]uint64{{1}}},
-		{func(_ *harness, g *graveyard, _ *Replayer) { g.claimErr = ErrStaleEpoch }, ReplayNotDelivered, "stale epoch", nil},
-		{func(_ *harness, g *graveyard, _ *Replayer) { g.claimErr = errRefused }, ReplayNotDelivered, "refused", [][]uint64{{1, 2}}},
-		{func(w *harness, _ *graveyard, _ *Replayer) { w.setLease(false) }, ReplayNotDelivered, "lease", [][]uint64{{1, 2}}},
-		{func(_ *harness, _ *graveyard, r *Replayer) { r.cutOff() }, ReplayNotDelivered, "stopping", [][]uint64{{1, 2}}},
+		{func(_ *harness, g *memoryLetters, _ *Replayer) { g.claimErr = ErrStaleEpoch }, ReplayNotDelivered, "stale epoch", nil},
+		{func(_ *harness, g *memoryLetters, _ *Replayer) { g.claimErr = errRejected }, ReplayNotDelivered, "rejected", [][]uint64{{1, 2}}},
+		{func(w *harness, _ *memoryLetters, _ *Replayer) { w.setLease(false) }, ReplayNotDelivered, "lease", [][]uint64{{1, 2}}},
+		{func(_ *harness, _ *memoryLetters, r *Replayer) { r.cutOff() }, ReplayNotDelivered, "stopping", [][]uint64{{1, 2}}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w, g := newHarness(t), &meddled{graveyard: newGraveyard(2)}
+			w, g := newHarness(t), &hookedLetters{memoryLetters: newMemoryLetters(2)}
 			g.share()
-			r := replayer(t, w, g.graveyard)
-			r.deps.Letters, g.before = g, func() { c.happens(w, g.graveyard, r) }
+			r := replayer(t, w, g.memoryLetters)
+			r.deps.Letters, g.before = g, func() { c.happens(w, g.memoryLetters, r) }
 			got := replayOf(t, r, "id1")[0]
 			require.Equal(t, []any{c.state, c.released, 0}, []any{got.State, g.released, len(w.sends)}, c.detail)
 			require.Contains(t, got.Detail, c.detail)
@@ -138,7 +138,7 @@ func TestAReplayThatIsStoppedAtItsClaimSaysWhyAndReleasesOnlyWhatItMayHold(t *te
 
 func TestTheOutcomeOfAReplaySaysWhereTheEventWent(t *testing.T) {
 	for _, want := range []string{"", "through emitter other", "copied to 7:0"} {
-		withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+		withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 			w.deliver = result(Result{OK: true, Reason: "copied to 7:0"})
 			to := Receiver{Target: r.deps.Target}
 			switch want {
@@ -156,13 +156,13 @@ func TestTheOutcomeOfAReplaySaysWhereTheEventWent(t *testing.T) {
 
 func TestTheLogGetsALimitedNumberOfReasonsAndTheVolumeAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), &troubled{graveyard: newGraveyard(reasonsPerReplay + 1), fails: map[string]int{}}
+		w, g := newHarness(t), &faultyLetters{memoryLetters: newMemoryLetters(reasonsPerReplay + 1), fails: map[string]int{}}
 		failures := map[uint64]sink.Failure{}
 		for _, l := range g.letters {
 			l.Shared, l.BatchID, failures[l.Seq] = true, "batch", sink.Failure{Class: delivery.ClassPermanent, Reason: l.ID}
 		}
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Failures: failures})
-		r := replayer(t, w, g.graveyard)
+		r := replayer(t, w, g.memoryLetters)
 		r.deps.Proposer = g
 		replayOf(t, r, "id1")
 		require.Equal(t, reasonsPerReplay, slices.IndexFunc(g.outcomes, func(o Outcome) bool { return o.Reason == "" }))
@@ -172,9 +172,9 @@ func TestTheLogGetsALimitedNumberOfReasonsAndTheVolumeAll(t *testing.T) {
 
 func TestALetterInAnotherReplayHoldsUpOnlyTheLaterOnesThatAChainOfKeysTiesToIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(14) // letters share a key if they are four apart
+		w, g := newHarness(t), newMemoryLetters(14) // letters share a key if they are four apart
 		g.letters[4].holder = [16]byte{9}
-		g.change(func(l *grave) { l.Shared = true }, 9, 10)
+		g.change(func(l *storedLetter) { l.Shared = true }, 9, 10)
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderKey })
 		require.Equal(t, []ReplayState{ReplayNotDelivered, ReplayNotDelivered, ReplayInProgress, ReplayDelivered, ReplayDelivered, ReplayDelivered},
 			states(replayOf(t, r, "id14", "id9", "id5", "id1", "id6", "id11")))
@@ -183,7 +183,7 @@ func TestALetterInAnotherReplayHoldsUpOnlyTheLaterOnesThatAChainOfKeysTiesToIt(t
 }
 
 func TestAReplayCommitsItsResultOnlyOnceTheLeaseIsBack(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, _ *troubled, r *Replayer) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, _ *faultyLetters, r *Replayer) {
 		w.deliver = func(context.Context, *Batch) Result { w.setLease(false); return Result{OK: true} }
 		time.AfterFunc(time.Minute, func() { w.setLease(true) })
 		require.Equal(t, ReplayDelivered, replayOf(t, r, "id1")[0].State)
@@ -192,32 +192,32 @@ func TestAReplayCommitsItsResultOnlyOnceTheLeaseIsBack(t *testing.T) {
 }
 
 func TestPoisonIsReplayedOnlyWithForceAndThenWithItsWholeEvent(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
-		g.change(func(l *grave) { l.Poison = true }, 1, 2, 3)
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+		g.change(func(l *storedLetter) { l.Poison = true }, 1, 2, 3)
 		w.deliver = func(_ context.Context, b *Batch) Result { return Result{OK: b.Deliveries[2].Event.ID == "eid3"} }
 		require.Contains(t, replayOf(t, r, "id1")[0].Detail, "only with force")
 		require.Equal(t, ReplayDelivered, replayAll(t, r, Claim{ID: operator.ID, Force: true}, false)[0])
 	})
 }
 
-// overtaken is a graveyard whose letters are resolved just after they were found.
-type overtaken struct{ *graveyard }
+// resolvingLetters is a memoryLetters whose letters are resolved just after they were found.
+type resolvingLetters struct{ *memoryLetters }
 
-func (g overtaken) Siblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
-	g.change(func(l *grave) { l.state = delivery.LetterResolved }, int(l.Seq))
-	return g.graveyard.Siblings(ctx, l)
+func (g resolvingLetters) Siblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
+	g.change(func(l *storedLetter) { l.state = delivery.LetterResolved }, int(l.Seq))
+	return g.memoryLetters.Siblings(ctx, l)
 }
 
 func TestALetterThatIsResolvedDuringItsLookupDoesNotSendItsBatch(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
-		r.deps.Letters = overtaken{g.graveyard}
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+		r.deps.Letters = resolvingLetters{g.memoryLetters}
 		require.Equal(t, ReplayResolved, replayOf(t, r, "id1")[0].State)
 		require.Empty(t, w.sends)
 	})
 }
 
 func TestAFilteredLetterWhoseClaimFailsOnceIsNeitherClosedNorSent(t *testing.T) {
-	withBatchOfLetters(t, choices(slices.Repeat([]Choice{{Filtered: true}}, 3)...), func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, choices(slices.Repeat([]Choice{{Filtered: true}}, 3)...), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		g.fails["Claim"] = 1
 		require.Equal(t, ReplayNotDelivered, replayOf(t, r, "id1")[0].State)
 		require.Equal(t, []int{0, 0, 0}, []int{len(w.sends), len(g.outcomes), g.claimed()})

@@ -98,7 +98,7 @@ func TestAJobWaitsOutEachObstacleAtNoCostUnlessItIsStopped(t *testing.T) {
 				const over = 2900 * time.Millisecond
 				w, s := newHarness(t), new(supply)
 				w.add(1)
-				obstruct(w, s, func() error { return map[bool]error{true: errRefused}[time.Since(w.began) < over] })
+				obstruct(w, s, func() error { return map[bool]error{true: errRejected}[time.Since(w.began) < over] })
 				defer time.AfterFunc(over, func() { w.setLease(true) }).Stop()
 				ctx, cancel := context.WithTimeout(t.Context(), patience)
 				defer cancel()
@@ -190,15 +190,15 @@ func TestAJobGivesHalfOfTheSlotsToItsOldestBatches(t *testing.T) {
 	})
 }
 
-func TestAJobSendsOtherKeysWhileOneIsHeld(t *testing.T) {
+func TestAJobSendsOtherKeysWhileOneIsThrottled(t *testing.T) {
 	withStuckKey(t, func(t *testing.T, emitter *harness, stop func() error) {
 		w, cfg := newHarness(t), config()
 		w.control, cfg.Emitter.Concurrency = emitter.control, 2
 		w.add(1, 1)
 		w.add(1, 9)
-		emitter.answerWith(result(Result{OK: true}))
-		held := w.control.Held(t.Context(), w.batches[0].Deliveries)
-		require.Equal(t, []time.Duration{0, held}, w.replayBatches(w.job(cfg)))
+		emitter.respondWith(result(Result{OK: true}))
+		wait := w.control.ThrottledFor(t.Context(), w.batches[0].Deliveries)
+		require.Equal(t, []time.Duration{0, wait}, w.replayBatches(w.job(cfg)))
 		require.Equal(t, []string{"c2", "c1"}, w.order())
 		noError(t, stop)
 	})

@@ -26,7 +26,7 @@ type orderedReplay struct {
 func withOrders(t *testing.T, fails func(seq uint64, elapsed time.Duration) bool, test func(*testing.T, *orderedReplay)) {
 	for order, lanes := range map[spec.Order]uint64{spec.OrderKey: 4, spec.OrderTotal: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			w, g, start := newHarness(t), newGraveyard(20), time.Now()
+			w, g, start := newHarness(t), newMemoryLetters(20), time.Now()
 			o := &orderedReplay{arrived: map[uint64][]uint64{}}
 			for _, l := range slices.Backward(g.letters) {
 				o.ids = append(o.ids, l.ID)
@@ -107,7 +107,7 @@ func TestR11ConcurrentReplaysDoNotOvertakeEachOther(t *testing.T) {
 }
 
 // scanByKey scans once, calls meanwhile after a second, and returns the letters that are still open.
-func scanByKey(t *testing.T, g *graveyard, meanwhile func(*grave), seqs ...int) (open []uint64) {
+func scanByKey(t *testing.T, g *memoryLetters, meanwhile func(*storedLetter), seqs ...int) (open []uint64) {
 	r := replayer(t, newHarness(t), g, func(c *ReplayConfig) { c.Order = spec.OrderKey })
 	time.AfterFunc(time.Second, func() { g.change(meanwhile, seqs...) })
 	r.scan(t.Context(), 0)
@@ -121,25 +121,25 @@ func scanByKey(t *testing.T, g *graveyard, meanwhile func(*grave), seqs ...int) 
 
 func TestR11AScanDoesNotOvertakeALetterWhoseManualReplayFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGraveyard(12)
+		g := newMemoryLetters(12)
 		g.letters[0].holder = operator.ID
-		require.Equal(t, []uint64{1, 5, 9}, scanByKey(t, g, func(l *grave) { l.holder = [16]byte{} }, 1))
+		require.Equal(t, []uint64{1, 5, 9}, scanByKey(t, g, func(l *storedLetter) { l.holder = [16]byte{} }, 1))
 	})
 }
 
 func TestR11AScanDoesNotOvertakeALetterThatDiesBehindIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const early, late = 2, scanPage + 6 // of one key
-		g := newGraveyard(late)
-		g.change(func(l *grave) { l.state = delivery.LetterNotFound }, early, late)
-		die := func(l *grave) { l.state, l.Stamp = delivery.LetterOpen, g.Stamp() }
+		g := newMemoryLetters(late)
+		g.change(func(l *storedLetter) { l.state = delivery.LetterNotFound }, early, late)
+		die := func(l *storedLetter) { l.state, l.Stamp = delivery.LetterOpen, g.Stamp() }
 		require.Equal(t, []uint64{early, late}, scanByKey(t, g, die, early, late))
 	})
 }
 
 func TestAReplayByIDDoesNotWaitBehindAScanThatWaitsForTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(3)
+		w, g := newHarness(t), newMemoryLetters(3)
 		r := replayer(t, w, g, func(c *ReplayConfig) {
 			c.Order = spec.OrderTotal
 			require.NoError(t, c.Emitter.Rate.UnmarshalJSON([]byte(`"2/m"`)))
@@ -154,13 +154,13 @@ func TestAReplayByIDDoesNotWaitBehindAScanThatWaitsForTheRate(t *testing.T) {
 		require.Equal(t, 5*time.Second, time.Since(w.began))
 		time.Sleep(2 * time.Minute)
 		scan.Wait()
-		require.Len(t, w.order(), 3, "the scan goes on behind the resolved letter, and repeats nothing")
+		require.Len(t, w.order(), 3, "the scan goes on behind the resolved letter, and sends nothing twice")
 	})
 }
 
 func TestAReplayToAnotherEmitterDoesNotWaitForTheOwnDestination(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, other, g := newHarness(t), newHarness(t), newGraveyard(2)
+		w, other, g := newHarness(t), newHarness(t), newMemoryLetters(2)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			<-ctx.Done()
 			return transient()
@@ -183,9 +183,9 @@ func TestNoReplayOvertakesALetterThatCannotBeRead(t *testing.T) {
 	for order, sent := range map[spec.Order]int{spec.OrderNone: 1, spec.OrderKey: 0, spec.OrderTotal: 0} {
 		for _, byID := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
-				w, g := newHarness(t), newGraveyard(5) // letters 1 and 5 have one key
+				w, g := newHarness(t), newMemoryLetters(5) // letters 1 and 5 have one key
 				g.unreadable = 1
-				g.change(func(l *grave) { l.state = delivery.LetterResolved }, 2, 3, 4)
+				g.change(func(l *storedLetter) { l.state = delivery.LetterResolved }, 2, 3, 4)
 				if r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = order }); byID {
 					_, err := r.Replay(t.Context(), operator, []string{"id5", "id1"}, false)
 					require.NoError(t, err)
@@ -198,15 +198,15 @@ func TestNoReplayOvertakesALetterThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAHeldKey(t *testing.T) {
+func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAThrottledKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
+		w, g := newHarness(t), newMemoryLetters(2)
 		w.control = NewControl()
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
 		go r.scan(t.Context(), 0)
 		question := <-w.control.calls // the scan has its turn
 		time.AfterFunc(time.Second, func() {
-			question(&runner{cfg: r.cfg.Config, mode: &push{chooser: chooser{holds: keyHolds{1: time.Now().Add(time.Hour)}}}})
+			question(&runner{cfg: r.cfg.Config, mode: &push{chooser: chooser{throttled: throttledKeys{1: time.Now().Add(time.Hour)}}}})
 		})
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
 		require.NoError(t, err)
@@ -217,7 +217,7 @@ func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAHeldKey(t *testing.T) {
 
 func TestTheScheduleRetriesALetterBeforeOneThatCannotBeRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(3)
+		w, g := newHarness(t), newMemoryLetters(3)
 		g.unreadable = 3
 		down := true
 		w.deliver = func(_ context.Context, b *Batch) Result {
@@ -238,8 +238,8 @@ func TestTheScheduleRetriesALetterBeforeOneThatCannotBeRead(t *testing.T) {
 
 func TestAReplayByIDDoesNotOvertakeAnIDThatAnotherReplayHas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(2)
-		g.change(func(l *grave) { l.holder, l.underWay = [16]byte{9}, true }, 1) // such as a replay with --to
+		w, g := newHarness(t), newMemoryLetters(2)
+		g.change(func(l *storedLetter) { l.holder, l.underWay = [16]byte{9}, true }, 1) // such as a replay with --to
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
 		all, err := r.Replay(t.Context(), operator, []string{"id1", "id2"}, false)
 		require.NoError(t, err)

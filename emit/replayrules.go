@@ -16,18 +16,18 @@ type replayRule struct {
 	rate float64
 	// attempts is the number of counted failures after which a replay that waits gives up. The others make one attempt.
 	attempts uint32
-	// passesHolds means that the replay ignores a rate-limited key.
-	passesHolds bool
+	// ignoresThrottledKeys means that the replay ignores a rate-limited key.
+	ignoresThrottledKeys bool
 	// waits means that the replay waits out each obstacle. The others report it to their supplier.
 	waits bool
-	// counts says which failures are held against the batch.
-	counts blame
+	// counts is the evidence that a failure needs to count against the batch.
+	counts evidence
 }
 
 // replayRules is the table. The comments name the batches that each supplier offers.
 var replayRules = map[target.Kind]replayRule{
 	// Dead letters by id, also for another emitter. A parked event is still pending, so Control.Retry sends it.
-	target.Manual: {parallel: 4, passesHolds: true, counts: always},
+	target.Manual: {parallel: 4, ignoresThrottledKeys: true, counts: always},
 	// Dead letters below max_retries, but no poison, and only for their own emitter. Each scan has a new budget.
 	target.Scheduled: {parallel: 1, rate: 20, counts: ifOthersJustArrived},
 	// A range of dead letters, also for another emitter, or of delivered events. The job sets its own rate. It has far
@@ -35,29 +35,29 @@ var replayRules = map[target.Kind]replayRule{
 	target.Job: {attempts: 5, waits: true, counts: ifOthersArriveLater},
 }
 
-// blame is the evidence that shows that a batch is the cause of its failure, and not an outage. A rejection always
+// evidence is what shows that a batch is the cause of its failure, and not an outage. A rejection always
 // shows it.
-type blame uint8
+type evidence uint8
 
 const (
-	always              blame = iota
-	ifOthersJustArrived       // within the last scan interval
-	ifOthersArriveLater       // after the batch's first failure
+	always              evidence = iota
+	ifOthersJustArrived          // within the last scan interval
+	ifOthersArriveLater          // after the batch's first failure
 )
 
 const (
 	// outageWait is how long the failures of a batch are free without evidence, unless retry.ttl is longer.
 	outageWait = time.Hour
-	// errorWait replaces outageWait after a 500, because the event itself often causes that answer.
+	// errorWait replaces outageWait after a 500, because the event itself often causes that response.
 	errorWait = 5 * time.Minute
-	// stragglers is the time after which a success is unlikely to answer a request from before an outage.
-	stragglers = time.Minute
+	// lateResponses is the time after which a success is unlikely to belong to a request from before an outage.
+	lateResponses = time.Minute
 )
 
-// Verdict is the answer to an attempt of a Replay, and its consequence.
+// Verdict is the response to an attempt of a Replay, and its consequence.
 type Verdict struct {
 	Result
-	// Counts means that a failure is held against the batch. Last means that the batch gets no further attempt.
+	// Counts means that a failure counts against the batch. Last means that the batch gets no further attempt.
 	Counts, Last bool
 }
 
@@ -69,7 +69,7 @@ type replayBudget struct {
 	firstFailed   time.Time
 }
 
-// charge records an answer, and returns the time of the next attempt.
+// charge records a response, and returns the time of the next attempt.
 func (b *replayBudget) charge(res Result) (v Verdict, next time.Time) {
 	if res.OK {
 		return Verdict{Result: res, Last: true}, next
@@ -78,7 +78,7 @@ func (b *replayBudget) charge(res Result) (v Verdict, next time.Time) {
 	if b.firstFailed.IsZero() {
 		b.firstFailed = now
 	}
-	v = Verdict{Result: res, Counts: b.blames(res, now)}
+	v = Verdict{Result: res, Counts: b.countsFailure(res, now)}
 	retry := b.cfg.Emitter.Retry
 	tried := &b.counted
 	if !v.Counts {
@@ -96,8 +96,8 @@ func (b *replayBudget) charge(res Result) (v Verdict, next time.Time) {
 	return v, plan.At
 }
 
-// blames reports whether a failure counts. One during an outage or a rate limit is free for a limited time.
-func (b *replayBudget) blames(res Result, now time.Time) bool {
+// countsFailure reports whether a failure counts. One during an outage or a rate limit is free for a limited time.
+func (b *replayBudget) countsFailure(res Result, now time.Time) bool {
 	patience := max(outageWait, time.Duration(b.cfg.Emitter.Retry.TTL))
 	if res.Status == http.StatusInternalServerError && res.RetryAfter == 0 {
 		patience = errorWait
@@ -110,6 +110,6 @@ func (b *replayBudget) blames(res Result, now time.Time) bool {
 	case b.rule.counts == ifOthersJustArrived:
 		return status.WorkedSince(now.Add(-b.scan))
 	default:
-		return status.WorkedSince(b.firstFailed.Add(stragglers)) || b.succeededSince(b.firstFailed)
+		return status.WorkedSince(b.firstFailed.Add(lateResponses)) || b.succeededSince(b.firstFailed)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // replaySlots is a semaphore that serves the oldest batch first. In order of arrival, the batch at the cursor could wait
-// behind the whole window of a job, and a failover would repeat all of that.
+// behind the whole window of a job, and a failover would send all of that again.
 type replaySlots struct {
 	size int
 

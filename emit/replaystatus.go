@@ -20,7 +20,7 @@ const (
 	ReplayResolved     ReplayState = "resolved"
 	ReplayInProgress   ReplayState = "in_progress"
 	ReplayForbidden    ReplayState = "forbidden"
-	// ReplayUnknown: there was no result in time. Look up the id before repeating the replay (K21).
+	// ReplayUnknown: there was no result in time. Look up the id before retrying the replay.
 	ReplayUnknown ReplayState = "unknown"
 	// ReplayWould: a dry run found that a replay would attempt this id.
 	ReplayWould ReplayState = "would_replay"
@@ -42,7 +42,7 @@ type replies struct {
 	mu      sync.Mutex
 	of      map[string]ReplayStatus
 	waiting int
-	all     chan struct{} // closed when each id has its answer
+	all     chan struct{} // closed when each id has its response
 }
 
 func newReplies(ids []string) *replies {
@@ -96,7 +96,7 @@ func stateOf(s delivery.LetterState) ReplayState {
 // ReplayCounts is the number of ids in each state.
 type ReplayCounts map[ReplayState]int
 
-// CountReplay counts the statuses. It fails unless each id has one, in order, with a known state (K20).
+// CountReplay counts the statuses. It fails unless each id has one, in order, with a known state.
 func CountReplay(ids []string, all []ReplayStatus) (ReplayCounts, error) {
 	if len(ids) != len(all) {
 		return nil, fmt.Errorf("%d ids, %d statuses", len(ids), len(all))

@@ -71,7 +71,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 		start = 0
 		after = 0
 		wrapped = true
-	case spec.OrderKey: // the letters up to start hold their lanes, so the first round must see them
+	case spec.OrderKey: // the letters up to start block their lanes, so the first round must see them
 		after = 0
 	}
 	defer s.report(r.log)
@@ -115,11 +115,11 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			}
 			healthy := r.deps.Target.Status().Healthy(time.Now())
 			err := g.sendWhenAdmitted(ctx)
-			if _, later := errors.AsType[throttled](err); later {
+			if _, later := errors.AsType[noPermit](err); later {
 				return after
 			}
 			after = last
-			if _, held := errors.AsType[keyHeld](err); held {
+			if _, throttled := errors.AsType[keyThrottled](err); throttled {
 				g.replay.Block(lanes, forLaterScan)
 			} else if !s.goOn(ctx, &g, err, healthy) {
 				return after
@@ -133,7 +133,7 @@ const forLaterScan = "a dead letter that waits for a later scan"
 // scanProgress holds the results of one scan so far.
 type scanProgress struct {
 	tried, failed int
-	row           int     // failures in a row
+	failuresInRow int
 	rate          float64 // replays per second
 	began         int64   // a stamp
 }
@@ -158,14 +158,14 @@ func (s *scanProgress) goOn(ctx context.Context, g *replayGroup, err error, heal
 	}
 	s.tried++
 	if g.undelivered == "" {
-		s.row = 0
+		s.failuresInRow = 0
 		s.rate = min(2*s.rate, g.replay.rule.rate)
 	} else {
 		s.failed++
-		s.row++
+		s.failuresInRow++
 		s.rate = 1
 	}
-	if s.row >= scanFailures || (s.row > 0 && !healthy) || (s.tried >= scanSample && 2*s.failed > s.tried) {
+	if s.failuresInRow >= scanFailures || (s.failuresInRow > 0 && !healthy) || (s.tried >= scanSample && 2*s.failed > s.tried) {
 		g.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
 		return false
 	}
@@ -177,7 +177,7 @@ func (s *scanProgress) goOn(ctx context.Context, g *replayGroup, err error, heal
 func (g *replayGroup) sendWhenAdmitted(ctx context.Context) error {
 	for end := time.Now().Add(g.cfg.Scan); ; {
 		err := g.send(ctx, g.replay.Queue(&g.batch))
-		t, _ := errors.AsType[throttled](err)
+		t, _ := errors.AsType[noPermit](err)
 		if t.again.IsZero() || t.again.After(end) || g.deps.Target.Status().Open || !loop.Sleep(ctx, time.Until(t.again)) {
 			return err
 		}

@@ -16,8 +16,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// refuseMarked refuses the events whose place in the pattern has an x.
-func refuseMarked(pattern string) func(context.Context, *Batch) Result {
+// rejectMarked rejects the events whose place in the pattern has an x.
+func rejectMarked(pattern string) func(context.Context, *Batch) Result {
 	return func(_ context.Context, b *Batch) Result {
 		return Result{OK: pattern[b.First-1] != 'x', Class: delivery.ClassPermanent}
 	}
@@ -51,8 +51,8 @@ func TestAScanVisitsEachLetterOnceAndTellsWhereTheNextResumes(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
-			w.deliver = refuseMarked(c.letters)
-			r := replayer(t, w, newGraveyard(len(c.letters)), func(cfg *ReplayConfig) { cfg.Order = c.order })
+			w.deliver = rejectMarked(c.letters)
+			r := replayer(t, w, newMemoryLetters(len(c.letters)), func(cfg *ReplayConfig) { cfg.Order = c.order })
 			require.Equal(t, c.resume, r.scan(t.Context(), c.after), name)
 			require.Equal(t, c.want, w.sentSeqs(), name)
 		})
@@ -61,8 +61,8 @@ func TestAScanVisitsEachLetterOnceAndTellsWhereTheNextResumes(t *testing.T) {
 
 func TestAScanSlowsDownAfterAFailureAndLogsOnlyIfItHasTriedALetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g, log := newHarness(t), newGraveyard(5), new(strings.Builder)
-		w.deliver, g.maxRetries = refuseMarked("..x.."), 1
+		w, g, log := newHarness(t), newMemoryLetters(5), new(strings.Builder)
+		w.deliver, g.maxRetries = rejectMarked("..x.."), 1
 		r := replayer(t, w, g)
 		r.log = slog.New(slog.NewTextHandler(log, nil))
 		r.scan(t.Context(), 0)
@@ -75,7 +75,7 @@ func TestAScanSlowsDownAfterAFailureAndLogsOnlyIfItHasTriedALetter(t *testing.T)
 
 func TestAScanTriesABatchOnceAndChargesNoLetterForAnOutage(t *testing.T) {
 	down := sink.Failure{Class: delivery.ClassTransient}
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *troubled, r *Replayer) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
 		w.deliver = result(Result{Class: down.Class, Failures: map[uint64]sink.Failure{1: down, 2: down, 3: down}})
 		r.scan(t.Context(), 0)
 		require.Equal(t, []uint64{1, 2, 3}, w.sentSeqs())
@@ -91,7 +91,7 @@ func TestAScanWaitsForTheThrottleOnlyWithinItsIntervalAndNotForABreaker(t *testi
 		sent, resume int
 	}{{"2/m", false, 3, 0}, {"1/h", false, 1, 1}, {"2/m", true, 0, 0}} {
 		synctest.Test(t, func(t *testing.T) {
-			w, g := newHarness(t), newGraveyard(3)
+			w, g := newHarness(t), newMemoryLetters(3)
 			r := replayer(t, w, g, func(cfg *ReplayConfig) { cfg.Config = limitedTo(t, c.rate) })
 			if c.open {
 				w.openBreaker(r.deps.Target)
@@ -106,13 +106,13 @@ func TestAScanEndsWithItsLeaseAndKeepsItsPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		time.AfterFunc(600*time.Millisecond, func() { w.setLease(false) })
-		require.EqualValues(t, 2, replayer(t, w, newGraveyard(5)).scan(t.Context(), 0))
+		require.EqualValues(t, 2, replayer(t, w, newMemoryLetters(5)).scan(t.Context(), 0))
 	})
 }
 
 func TestEachScanReleasesStaleClaimsAndNoneRunsAtTheStartOrWithoutTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newGraveyard(1)
+		w, g := newHarness(t), newMemoryLetters(1)
 		g.letters[0].holder = [16]byte{9}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -126,13 +126,13 @@ func TestEachScanReleasesStaleClaimsAndNoneRunsAtTheStartOrWithoutTheLease(t *te
 func TestAScanGoesOnAtAnUnhealthyDestinationUntilItsFirstFailure(t *testing.T) {
 	for failing, want := range map[uint64][]uint64{1: {1}, 2: {1, 2}, 9: {1, 2, 3}} {
 		synctest.Test(t, func(t *testing.T) {
-			w, g := newHarness(t), newGraveyard(3)
+			w, g := newHarness(t), newMemoryLetters(3)
 			w.deliver = func(_ context.Context, b *Batch) Result { return Result{OK: b.First != failing} }
 			r := replayer(t, w, g)
 			for n := 0; !r.deps.Target.Status().Open; n++ {
 				require.Less(t, n, 1000, "the breaker stays closed")
 				permit, _ := r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Only})
-				permit.End(time.Now(), target.Sent{Result: transient(), Fate: target.Answered})
+				permit.End(time.Now(), target.Sent{Result: transient(), Fate: target.Responded})
 			}
 			time.Sleep(time.Minute)
 			g.letters[0].Stamp = g.Stamp() // its death is the last entry of the log
@@ -142,12 +142,12 @@ func TestAScanGoesOnAtAnUnhealthyDestinationUntilItsFirstFailure(t *testing.T) {
 	}
 }
 
-func TestAScanThatHasPassedAHeldLetterSendsNoLaterOneOfItsKeyWhenTheHoldEnds(t *testing.T) {
+func TestAScanThatHasPassedAThrottledLetterSendsNoLaterOneOfItsKeyWhenTheRateLimitEnds(t *testing.T) {
 	withStuckKey(t, func(t *testing.T, emitter *harness, stop func() error) {
 		w := newHarness(t)
 		w.control, w.deliver = emitter.control, acceptAfter(12*time.Second)
-		emitter.answerWith(result(Result{OK: true}))
-		replayer(t, w, newGraveyard(9), func(c *ReplayConfig) { c.Order = spec.OrderKey }).scan(t.Context(), 0)
+		emitter.respondWith(result(Result{OK: true}))
+		replayer(t, w, newMemoryLetters(9), func(c *ReplayConfig) { c.Order = spec.OrderKey }).scan(t.Context(), 0)
 		require.Equal(t, []uint64{1, 2, 3, 5, 6, 7, 9}, w.sentSeqs())
 		noError(t, stop)
 	})

@@ -25,7 +25,7 @@ func (t Tried) used() time.Duration { return t.LastFailed.Sub(t.FirstFailed) - t
 
 // NextAttempt describes when a delivery is tried next, and why.
 type NextAttempt struct {
-	// At is the earliest time of the attempt; zero means immediately. The throttle, a held key, busy
+	// At is the earliest time of the attempt; zero means immediately. The throttle, a throttled key, busy
 	// slots or an earlier event in the lane can delay it.
 	At time.Time
 	// Spent names the exhausted retry limit, if any. The delivery is then given up or parked once another
@@ -69,7 +69,7 @@ func Spent(retry spec.Retry, t Tried) string {
 	case t.Attempts == 0:
 		return ""
 	case t.Class == delivery.ClassPermanent:
-		return "the destination refused it permanently"
+		return "the destination rejected it permanently"
 	case retry.MaxAttempts > 0 && int64(t.Attempts) >= int64(retry.MaxAttempts):
 		return fmt.Sprintf("retry.max_attempts %d used up", retry.MaxAttempts)
 	case ttl > 0 && t.used() >= ttl:

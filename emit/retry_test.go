@@ -33,7 +33,7 @@ func TestNextAttemptIsAPureFunctionOfTheRetryState(t *testing.T) {
 		"Retry-After is bounded":      {tried: tried(1, 0, delivery.ClassTransient), asked: 7 * 24 * time.Hour, want: NextAttempt{At: at.Add(4 * time.Minute)}},
 		"attempts are used up":        {tried: tried(8, time.Minute, delivery.ClassTransient), want: NextAttempt{At: at.Add(2*time.Minute + 8*time.Second), Spent: "retry.max_attempts 8 used up"}},
 		"it parks":                    {tried: tried(8, time.Minute, delivery.ClassTransient), parks: true, want: NextAttempt{At: at.Add(4 * time.Minute), Spent: "retry.max_attempts 8 used up", Parked: true}},
-		"refused for good":            {tried: tried(1, 0, delivery.ClassPermanent), want: NextAttempt{At: at.Add(time.Second), Spent: "the destination refused it permanently"}},
+		"rejected for good":           {tried: tried(1, 0, delivery.ClassPermanent), want: NextAttempt{At: at.Add(time.Second), Spent: "the destination rejected it permanently"}},
 		"the ttl is used up":          {tried: tried(5, 10*time.Minute, delivery.ClassTransient), want: NextAttempt{At: at.Add(time.Second), Last: true, Spent: "retry.ttl 10m0s used up after 5 attempts"}},
 	} {
 		require.Equal(t, c.want, Next(retry, 1, c.tried, c.parks, c.asked), name)

@@ -30,7 +30,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	r.outbox.running.Wait()
 	r.letters.running.Wait()
 	r.waitAttempts()
-	r.deps.Room.takeBack(r.cfg.Channel, r.loan.size)
+	r.deps.Capacity.release(r.cfg.Channel, r.reservation.size)
 	if err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
 	}
@@ -62,13 +62,13 @@ type runner struct {
 	slots      slots
 
 	// the unresolved batches
-	admitted fifo[*trackedBatch] // in log order, starting with the oldest unresolved
-	waiting  int                 // admitted and not done
-	loan     loan
-	spill    spill
-	delays   delays
-	window   uint64 // the last result of Config.Window
-	ahead    uint64 // the window must reach this sequence number before reading resumes
+	admitted    fifo[*trackedBatch] // in log order, starting with the oldest unresolved
+	waiting     int                 // admitted and not finished
+	reservation reservation
+	spill       spill
+	delays      delays
+	window      uint64 // the last result of Config.Window
+	ahead       uint64 // the window must reach this sequence number before reading resumes
 
 	// their order
 	lanes       *lanes
@@ -101,8 +101,8 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
 	}
-	if deps.Room == nil {
-		r.deps.Room = NewRoom(RoomSize)
+	if deps.Capacity == nil {
+		r.deps.Capacity = NewCapacity(NodeCapacity)
 	}
 	if cfg.Emitter.Queue != nil {
 		r.mode = newPull(r)
@@ -118,7 +118,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	return r
 }
 
-// loop starts all work that is due, waits for one result or timer, and repeats.
+// loop starts all work that is due, and then waits for one result or timer, until the Run ends.
 func (r *runner) loop(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -256,13 +256,13 @@ func (r *runner) everySecond(now time.Time) {
 	r.delays.findOldest()
 	r.mode.everySecond(now)
 	r.dropDiscarded()
-	r.returnRoom()
+	r.releaseCapacity()
 	parked, behind, stuckFor := r.stuckTotals()
 	r.behindStuck = behind
 	status := r.deps.Target.Status()
 	waiting := r.mode.waiting()
-	r.meter.waits(waiting.limited, status.Pace, stuckFor, r.loan.refused)
-	r.meter.gauges(r.slots.used, waiting.scheduled, parked, r.letters.held, status.Open)
+	r.meter.waits(waiting.limited, status.Pace, stuckFor, r.reservation.denied)
+	r.meter.gauges(r.slots.used, waiting.scheduled, parked, r.letters.blocked, status.Open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())
 	}

@@ -43,7 +43,7 @@ func TestDeliveryIsDoneOnlyAfterItsOutcomeCommitted(t *testing.T) {
 		w.propose = func([]Outcome) error {
 			tries++
 			if tries < 6 {
-				return errRefused
+				return errRejected
 			}
 			return nil
 		}
@@ -151,7 +151,7 @@ func TestRetryScheduleContinuesAfterAFailover(t *testing.T) {
 	})
 }
 
-func TestClockStepsDoNotMoveRetries(t *testing.T) { // S21
+func TestClockStepsDoNotMoveRetries(t *testing.T) {
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
@@ -272,7 +272,7 @@ func TestI8OutcomeOfADeadLetterIsProposedAfterItsFsync(t *testing.T) {
 	})
 }
 
-func TestFailingVolumeHoldsTheEmitterAndLosesNothing(t *testing.T) {
+func TestFailingVolumeBlocksTheEmitterAndLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.write = func() error { return errors.New("no space left on device") }
@@ -284,7 +284,7 @@ func TestFailingVolumeHoldsTheEmitterAndLosesNothing(t *testing.T) {
 		}
 		stop := w.start(cfg)
 		time.Sleep(time.Minute)
-		require.Less(t, len(w.order()), 10, "a held emitter starts nothing new")
+		require.Less(t, len(w.order()), 10, "a blocked emitter starts nothing new")
 		w.set(func() {
 			require.Empty(t, w.outcomes)
 			w.write = nil
@@ -298,10 +298,10 @@ func TestFailingVolumeHoldsTheEmitterAndLosesNothing(t *testing.T) {
 	})
 }
 
-func TestStoppingWhileHeldReportsTheFailedAttempts(t *testing.T) {
+func TestStoppingWhileBlockedReportsTheFailedAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.write = func() error { return errRefused }
+		w.write = func() error { return errRejected }
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
 		w.add(1)
 		stop := w.start(config())
@@ -346,12 +346,12 @@ func TestWithoutTheLeaseNothingStartsAndNothingIsProposed(t *testing.T) {
 		w.setLease(true)
 		time.Sleep(time.Minute)
 		noError(t, stop)
-		require.Len(t, w.sends, 3, "the run resumed without a repeat")
+		require.Len(t, w.sends, 3, "the run resumed without a duplicate")
 		require.Equal(t, delivery.Delivered, w.kind(3))
 	})
 }
 
-func TestStopCutsOffAttemptsAtNoCost(t *testing.T) { // B20
+func TestStopCutsOffAttemptsAtNoCost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
@@ -376,7 +376,7 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, g := newHarness(t), newGraveyard(1)
+				w, g := newHarness(t), newMemoryLetters(1)
 				w.deliver = func(ctx context.Context, _ *Batch) Result {
 					<-ctx.Done()
 					return transient()
@@ -431,7 +431,7 @@ func TestStopLetsAttemptsFinishWithinTheGraceAndCommitsThem(t *testing.T) {
 func TestStopWithoutAQuorumSaysThatItIsNotDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.propose = func([]Outcome) error { return errRefused }
+		w.propose = func([]Outcome) error { return errRejected }
 		w.add(1)
 		stop := w.start(config())
 		time.Sleep(time.Second)
@@ -463,7 +463,7 @@ func TestSourceErrorsAreRetriedWithoutASpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		asked := 0
-		w.source = func() error { asked++; return errRefused }
+		w.source = func() error { asked++; return errRejected }
 		w.add(1)
 		stop := w.start(config())
 		time.Sleep(time.Minute)
@@ -477,7 +477,7 @@ func TestSourceErrorsAreRetriedWithoutASpin(t *testing.T) {
 	})
 }
 
-func TestConfigThatWouldRetryForEverIsRefused(t *testing.T) { // L17: retry without backoff, unbounded budget, unstated semantic
+func TestConfigThatWouldRetryForEverIsRejected(t *testing.T) { // retry without backoff, unbounded budget, unstated semantic
 	w := newHarness(t)
 	for name, change := range map[string]func(*Config){
 		"no backoff":  func(c *Config) { c.Emitter.Retry.Backoff.Min = 0 },

@@ -9,7 +9,7 @@ import (
 // schedule holds the batches of push that are free of their lanes and have no slot. The chooser decides which goes next.
 type schedule struct {
 	firstAttempts, retries fifo[*trackedBatch] // are due
-	notDue                 retryHeap           // wait for their backoff, or for the end of a hold
+	notDue                 retryHeap           // wait for their backoff, or while their key is throttled
 }
 
 // queueKind names one of the two queues of due batches.
@@ -20,9 +20,9 @@ const (
 	retryQueue
 )
 
-// queueOf returns the queue in which bs waits once it is due.
-func queueOf(bs *trackedBatch) queueKind {
-	if bs.attempts > 0 {
+// queueOf returns the queue in which the batch waits once it is due.
+func queueOf(batch *trackedBatch) queueKind {
+	if batch.attempts > 0 {
 		return retryQueue
 	}
 	return firstQueue
@@ -40,11 +40,11 @@ func (s *schedule) anyDue() bool { return s.firstAttempts.len()+s.retries.len() 
 
 // remove takes the matching retries out of the schedule, and returns them.
 func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBatch) {
-	take := func(bs *trackedBatch) bool {
-		if !match(bs) {
+	take := func(batch *trackedBatch) bool {
+		if !match(batch) {
 			return false
 		}
-		removed = append(removed, bs)
+		removed = append(removed, batch)
 		return true
 	}
 	s.retries.deleteFunc(take)
@@ -55,13 +55,13 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 	return removed
 }
 
-// add puts bs into the appropriate queue.
-func (s *schedule) add(bs *trackedBatch, now time.Time) {
-	if bs.due.After(now) {
-		heap.Push(&s.notDue, bs)
+// add puts the batch into the appropriate queue.
+func (s *schedule) add(batch *trackedBatch, now time.Time) {
+	if batch.due.After(now) {
+		heap.Push(&s.notDue, batch)
 		return
 	}
-	s.queue(queueOf(bs)).push(bs)
+	s.queue(queueOf(batch)).push(batch)
 }
 
 // promoteDue moves due batches from the heap to their queue.
@@ -109,8 +109,8 @@ func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*trackedBatch)) }
 func (h *retryHeap) Pop() any {
 	old := *h
 	n := len(old) - 1
-	bs := old[n]
+	batch := old[n]
 	old[n] = nil
 	*h = old[:n]
-	return bs
+	return batch
 }

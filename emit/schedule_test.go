@@ -57,11 +57,11 @@ func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
 	for _, i := range rand.New(rand.NewPCG(1, 2)).Perm(40) {
 		s.add(&trackedBatch{first: uint64(i), attempts: 1, due: now.Add(time.Duration(1 + i/4))}, now)
 	}
-	require.Len(t, s.remove(func(bs *trackedBatch) bool { return bs.first%3 == 0 }), 14)
+	require.Len(t, s.remove(func(batch *trackedBatch) bool { return batch.first%3 == 0 }), 14)
 	s.promoteDue(now.Add(5))
 	var got []uint64
-	for bs := s.takeOldest(func(*trackedBatch) bool { return true }); bs != nil; bs = s.takeOldest(func(bs *trackedBatch) bool { return bs.first < 25 }) {
-		got = append(got, bs.first)
+	for batch := s.takeOldest(func(*trackedBatch) bool { return true }); batch != nil; batch = s.takeOldest(func(batch *trackedBatch) bool { return batch.first < 25 }) {
+		got = append(got, batch.first)
 	}
 	require.Equal(t, []uint64{1, 2, 4, 5, 7, 8, 10, 11, 13, 14, 16, 17, 19, 20, 22, 23}, got)
 }
@@ -74,7 +74,7 @@ func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {
 		for _, i := range rand.New(rand.NewPCG(removed, 2)).Perm(19) {
 			s.add(&trackedBatch{first: uint64(i + 1), attempts: 1, due: now.Add(time.Duration(i + 1))}, now)
 		}
-		require.Len(t, s.remove(func(bs *trackedBatch) bool { return bs.first == removed }), 1)
+		require.Len(t, s.remove(func(batch *trackedBatch) bool { return batch.first == removed }), 1)
 		s.promoteDue(now.Add(time.Second))
 		rest := c.attempts(19, func(uint64) bool { return false })
 		require.IsIncreasing(t, rest)

@@ -38,14 +38,14 @@ func (s *search) next(queue []*trackedBatch) (int, origin) {
 	return int(place * float64(len(queue))), sample
 }
 
-func (s *search) learn(bs *trackedBatch, failed bool) {
+func (s *search) learn(batch *trackedBatch, failed bool) {
 	switch {
-	case bs.pushed.origin == sample && !failed:
-		s.found = bs.first
+	case batch.pushed.origin == sample && !failed:
+		s.found = batch.first
 		s.up = true
 		s.down = true
-	case bs.pushed.origin == sample || !failed:
-	case bs.first > s.found:
+	case batch.pushed.origin == sample || !failed:
+	case batch.first > s.found:
 		s.up = false
 	default:
 		s.down = false

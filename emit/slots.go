@@ -9,22 +9,22 @@ type slots struct {
 
 func (s *slots) anyFree() bool { return s.used < s.size }
 
-// take gives bs a slot, for the purpose that the phase names.
-func (s *slots) take(bs *trackedBatch, phase batchPhase) {
+// take gives the batch a slot, for the purpose that the phase names.
+func (s *slots) take(batch *trackedBatch, phase batchPhase) {
 	s.used++
 	if phase == phaseRetrying {
 		s.retries++
 	}
-	bs.phase = phase
+	batch.phase = phase
 }
 
-// release frees the slot of bs.
-func (s *slots) release(bs *trackedBatch) {
+// release frees the slot of the batch.
+func (s *slots) release(batch *trackedBatch) {
 	s.used--
-	if bs.phase == phaseRetrying {
+	if batch.phase == phaseRetrying {
 		s.retries--
 	}
-	if bs.phase != phaseGivingUp {
-		bs.phase = phaseWaiting
+	if batch.phase != phaseGivingUp {
+		batch.phase = phaseWaiting
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-// smallVolume drops old letters to make room, but holds only three.
+// smallVolume drops old letters to make space, but holds only three.
 type smallVolume struct{ *harness }
 
 func (v smallVolume) Write(ctx context.Context, letters []DeadLetter) error {

@@ -42,17 +42,17 @@ func webhookSink(t *testing.T, cfg Config) Sink {
 	return s
 }
 
-// receiver counts requests by event id and answers by it.
+// receiver counts requests by event id and responds by it.
 type receiver struct {
 	*httptest.Server
-	mu     sync.Mutex
-	counts map[string]int
-	hooks  map[string]map[string]bool // webhook-id and batch id seen, by event id
-	answer func(id string, w http.ResponseWriter, r *http.Request)
+	mu      sync.Mutex
+	counts  map[string]int
+	hooks   map[string]map[string]bool // webhook-id and batch id seen, by event id
+	respond func(id string, w http.ResponseWriter, r *http.Request)
 }
 
-func newReceiver(t *testing.T, answer func(id string, w http.ResponseWriter, r *http.Request)) *receiver {
-	g := &receiver{counts: map[string]int{}, hooks: map[string]map[string]bool{}, answer: answer}
+func newReceiver(t *testing.T, respond func(id string, w http.ResponseWriter, r *http.Request)) *receiver {
+	g := &receiver{counts: map[string]int{}, hooks: map[string]map[string]bool{}, respond: respond}
 	g.Server = bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		id := r.Header.Get("ce-id")
@@ -63,7 +63,7 @@ func newReceiver(t *testing.T, answer func(id string, w http.ResponseWriter, r *
 		}
 		g.hooks[id][r.Header.Get("webhook-id")+" "+r.Header.Get("Penstock-Compaction-Id")] = true
 		g.mu.Unlock()
-		g.answer(id, w, r)
+		g.respond(id, w, r)
 	}))
 	return g
 }
@@ -137,7 +137,7 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 	})
 }
 
-// The test covers the minute of B15 and one more hour, with the default backoff.
+// The test covers the first minute and one more hour, with the default backoff.
 func TestB15RefusedEventsAreNotSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
@@ -172,7 +172,7 @@ func TestB15RefusedEventsAreNotSentAgain(t *testing.T) {
 	})
 }
 
-func TestEveryRepeatCarriesTheSameIDs(t *testing.T) { // P6
+func TestEveryRetryCarriesTheSameIDs(t *testing.T) { // P6
 	bubble.Test(t, func(t *testing.T) {
 		tries := map[string]int{}
 		var mu sync.Mutex

@@ -7,7 +7,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// spill keeps the backlog of a few held or stuck keys from using up Config.MaxWaiting, which would stop all
+// spill keeps the backlog of a few throttled or stuck keys from using up Config.MaxWaiting, which would stop all
 // other keys. It stores only the first sequence number of each batch. The runner reads the batch
 // again when its key moves.
 //
@@ -37,7 +37,7 @@ func (r *runner) mustAwaitSpill(b *Batch) bool {
 
 // trySpill reports whether it has put b into the spill.
 func (r *runner) trySpill(b *Batch) bool {
-	crowded := r.waiting >= r.cfg.MaxWaiting/2 || r.waiting >= ownRoom/2 && r.deps.Room.short()
+	crowded := r.waiting >= r.cfg.MaxWaiting/2 || r.waiting >= ownCapacity/2 && r.deps.Capacity.halfUsed()
 	if !crowded && r.spill.count == 0 || r.spill.count >= spillBatches {
 		return false
 	}
@@ -59,8 +59,8 @@ func (r *runner) trySpill(b *Batch) bool {
 // backedUp reports whether a further batch with this key would only wait.
 func (r *runner) backedUp(key uint64) bool {
 	if r.cfg.Order == spec.OrderNone {
-		_, held := r.mode.heldUntil(key)
-		return held
+		_, throttled := r.mode.throttledUntil(key)
+		return throttled
 	}
 	return len(r.lanes.byKey[key]) >= spillLane
 }

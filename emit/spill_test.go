@@ -16,7 +16,7 @@ import (
 
 const spilledEvents = 150 // those after the first 100 spill
 
-// runSpilled holds a key for five seconds, calls meanwhile during that time, and returns the log of a minute.
+// runSpilled throttles a key for five seconds, calls meanwhile during that time, and returns the log of a minute.
 func runSpilled(t *testing.T, meanwhile func(*harness)) string {
 	w, cfg := newHarness(t), defaultWebhook(spec.OrderKey)
 	cfg.MaxWaiting = 200
@@ -61,7 +61,7 @@ func TestAFailedRefillLogsItsStartAndItsEnd(t *testing.T) {
 		log := runSpilled(t, func(w *harness) {
 			w.source = func() error {
 				if time.Since(w.began) < 20*time.Second {
-					return errRefused
+					return errRejected
 				}
 				return nil
 			}

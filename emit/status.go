@@ -24,9 +24,9 @@ type Status struct {
 	Retrying int     `json:"retrying,omitempty"` // batches that wait for the time or the slot of their next attempt
 	Limited  int     `json:"limited,omitempty"`  // batches whose last attempt was rate-limited
 	Pace     float64 `json:"pace,omitempty"`     // as in Waiting
-	// Held is the reason why the emitter starts nothing, whatever the destination does.
-	Held      string `json:"held,omitempty"`
-	OutOfRoom bool   `json:"out_of_room,omitempty"` // as in Waiting
+	// Blocked is the reason why the emitter starts nothing, whatever the destination does.
+	Blocked       string `json:"held,omitempty"`
+	OutOfCapacity bool   `json:"out_of_room,omitempty"` // as in Waiting
 
 	Queue *QueueStatus `json:"queue,omitempty"`
 
@@ -35,15 +35,15 @@ type Status struct {
 
 // Status describes the Run.
 func (c *Control) Status(ctx context.Context) (Status, error) {
-	answer := make(chan Status, 1)
-	if err := c.call(ctx, func(r *runner) { answer <- r.status(time.Now()) }); err != nil {
+	response := make(chan Status, 1)
+	if err := c.call(ctx, func(r *runner) { response <- r.status(time.Now()) }); err != nil {
 		return Status{}, err
 	}
-	return <-answer, nil
+	return <-response, nil
 }
 
 func (r *runner) status(now time.Time) Status {
-	s := Status{RunsFor: now.Sub(r.began), OutOfRoom: r.loan.refused, Latencies: r.meter.latencies()}
+	s := Status{RunsFor: now.Sub(r.began), OutOfCapacity: r.reservation.denied, Latencies: r.meter.latencies()}
 	r.mode.describe(&s, now)
 	if r.admitted.len() > 0 {
 		s.Oldest = time.Unix(0, r.admitted.front().accepted)
@@ -53,14 +53,14 @@ func (r *runner) status(now time.Time) Status {
 	}
 	switch {
 	case r.leaseLost:
-		s.Held = "its node has no contact with a leader"
-	case r.letters.held:
-		s.Held = "it cannot write dead letters: " + r.letters.cause
+		s.Blocked = "its node has no contact with a leader"
+	case r.letters.blocked:
+		s.Blocked = "it cannot write dead letters: " + r.letters.cause
 	}
 	return s
 }
 
-// RetryAll ends waits, because an operator says that the destination is mended. It returns the number of stuck batches
+// RetryAll ends waits, because an operator says that the destination is fixed. It returns the number of stuck batches
 // that are now due, and whether the breaker was open.
 //
 // The breaker's probe, every stuck batch and one other retry are due at once. The remaining retries follow once one of

@@ -45,7 +45,7 @@ func TestAMistakenRetryOfAllCostsOneAttemptAndARightOneEndsEveryWait(t *testing.
 		}
 		retry()
 		require.Len(t, w.order(), 6)
-		w.answerWith(result(Result{OK: true}))
+		w.respondWith(result(Result{OK: true}))
 		w.add(1)
 		time.Sleep(time.Second)
 		require.Len(t, w.order(), 7, "the success of a new event hurries nothing")
@@ -82,7 +82,7 @@ func TestTheStatusFollowsAnEventFromAnEarlierOwnerToItsDeliveryByTheClustersCloc
 		require.Equal(t, Status{RunsFor: s, LastFailure: failure, NextAttempt: at(3 * s), Oldest: accepted, Retrying: 1}, w.statusAt(s))
 		failure = &delivery.Attempt{At: at(3 * s), Class: delivery.ClassTransient, Status: 503, Reason: "503"}
 		require.Equal(t, Status{RunsFor: 4 * s, LastFailure: failure, FailingSince: at(3 * s), NextAttempt: at(11 * s), Oldest: accepted, Retrying: 1}, w.statusAt(4*s))
-		w.answerWith(acceptAfter(2 * s))
+		w.respondWith(acceptAfter(2 * s))
 		require.Equal(t, Status{RunsFor: 12 * s, LastFailure: failure, FailingSince: at(3 * s), Oldest: accepted, InFlight: 1}, w.statusAt(12*s))
 		got := w.statusAt(14 * s)
 		require.Equal(t, Status{RunsFor: 14 * s, LastFailure: failure, LastSuccess: at(13 * s), Latencies: Latencies{1, 13, got.Latencies.within}}, got)
@@ -99,7 +99,7 @@ func TestARequestToARunThatHasNotStartedEndsWithItsContext(t *testing.T) {
 	cancel()
 	_, err := NewControl().Status(ctx)
 	require.ErrorIs(t, err, context.Canceled)
-	require.Zero(t, NewControl().Held(ctx, nil))
+	require.Zero(t, NewControl().ThrottledFor(ctx, nil))
 }
 
 func TestTheStatusForetellsTheNextAttemptUnderARateAndInAnOutage(t *testing.T) {
@@ -126,17 +126,17 @@ func TestTheStatusForetellsTheNextAttemptUnderARateAndInAnOutage(t *testing.T) {
 	}
 }
 
-func TestTheStatusNamesWhatHoldsTheEmitterForAsLongAsItDoes(t *testing.T) {
+func TestTheStatusNamesWhatBlocksTheEmitterForAsLongAsItDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.control, w.deliver, w.write = NewControl(), refuseMarked("x"), func() error { return errRefused }
+		w.control, w.deliver, w.write = NewControl(), rejectMarked("x"), func() error { return errRejected }
 		w.add(1)
 		defer noError(t, w.start(config()))
-		require.Equal(t, "it cannot write dead letters: refused", w.statusAt(time.Second).Held)
+		require.Equal(t, "it cannot write dead letters: rejected", w.statusAt(time.Second).Blocked)
 		w.setLease(false)
-		require.Contains(t, w.statusAt(time.Second).Held, "no contact with a leader")
+		require.Contains(t, w.statusAt(time.Second).Blocked, "no contact with a leader")
 		w.set(func() { w.write, w.valid = nil, true })
-		require.Empty(t, w.statusAt(10*time.Second).Held)
+		require.Empty(t, w.statusAt(10*time.Second).Blocked)
 	})
 }
 
@@ -161,7 +161,7 @@ func TestARetryOfAllTriesEveryStuckBatchAndHurriesTheOthersOnlyOnce(t *testing.T
 		w.control, w.deliver = NewControl(), result(transient())
 		defer noError(t, w.startTo(cfg, w.targetWithoutBreaker(cfg)))
 		synctest.Wait()
-		w.answerWith(func(ctx context.Context, b *Batch) Result {
+		w.respondWith(func(ctx context.Context, b *Batch) Result {
 			time.Sleep([]time.Duration{1: time.Second, 2: 5 * time.Second, 4: 0}[b.First])
 			return Result{OK: b.First <= 2}
 		})

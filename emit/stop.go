@@ -83,8 +83,8 @@ func (r *runner) reportUnwritten() {
 	for _, l := range r.letters.abandon() {
 		if l.outcome.Attempts > 0 {
 			out := l.outcome
-			out.First, out.Last = l.bs.first, l.bs.last
-			r.outbox.note(l.bs, delivery.Failed, out)
+			out.First, out.Last = l.batch.first, l.batch.last
+			r.outbox.note(l.batch, delivery.Failed, out)
 		}
 	}
 }

@@ -52,33 +52,33 @@ func (c *Control) call(ctx context.Context, f func(*runner)) error {
 type Waiting struct {
 	// Behind is the first sequence number of the batch that blocks its lane, or 0.
 	Behind uint64 `json:"behind,omitempty"`
-	// Response is the start of the last answer to that batch, or else to its own. It may quote the event.
+	// Response is the start of the last response to that batch, or else to its own. It may quote the event.
 	Response foreign.Text `json:"response,omitzero"`
 	// Failures are the latest failed attempts at its own batch, oldest first.
 	Failures []delivery.Attempt `json:"failures,omitempty"`
-	// KeyHeld is the remaining time for which the destination has rate-limited its key.
-	KeyHeld time.Duration `json:"key_held,omitempty"`
-	// Pace is the number of requests per second to which refusals have slowed the emitter, or 0.
+	// KeyThrottled is the remaining time for which the destination has rate-limited its key.
+	KeyThrottled time.Duration `json:"key_held,omitempty"`
+	// Pace is the number of requests per second to which 429 responses have slowed the emitter, or 0.
 	Pace        float64 `json:"pace,omitempty"`
 	BreakerOpen bool    `json:"breaker_open,omitempty"`
-	// OutOfRoom means that the emitter reads no further events, because too many failing ones wait.
-	OutOfRoom bool `json:"out_of_room,omitempty"`
+	// OutOfCapacity means that the emitter reads no further events, because too many failing ones wait.
+	OutOfCapacity bool `json:"out_of_room,omitempty"`
 	// LastFailure is the reason of the emitter's latest failed attempt, with any event.
 	LastFailure string `json:"last_failure,omitempty"`
-	// Held is the reason why the emitter cannot write dead letters, and so starts nothing.
-	Held string `json:"held,omitempty"`
-	// ReplaysHeld is the remaining time for which a rate limit delays the emitter's replays.
-	ReplaysHeld time.Duration `json:"replays_held,omitempty"`
+	// Blocked is the reason why the emitter cannot write dead letters, and so starts nothing.
+	Blocked string `json:"held,omitempty"`
+	// ReplaysThrottled is the remaining time for which a rate limit delays the emitter's replays.
+	ReplaysThrottled time.Duration `json:"replays_held,omitempty"`
 }
 
 // Inspect describes the pending delivery seq. orderKey is its Delivery.OrderKey, because the Run may not have
 // read it yet.
 func (c *Control) Inspect(ctx context.Context, seq, orderKey uint64) (Waiting, error) {
-	answer := make(chan Waiting, 1)
-	if err := c.call(ctx, func(r *runner) { answer <- r.inspect(seq, orderKey) }); err != nil {
+	response := make(chan Waiting, 1)
+	if err := c.call(ctx, func(r *runner) { response <- r.inspect(seq, orderKey) }); err != nil {
 		return Waiting{}, err
 	}
-	return <-answer, nil
+	return <-response, nil
 }
 
 func (r *runner) inspect(seq, orderKey uint64) Waiting {
@@ -88,11 +88,11 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		own = &trackedBatch{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
 	status := r.deps.Target.Status()
-	heldUntil, _ := r.mode.heldUntil(own.key)
+	throttledUntil, _ := r.mode.throttledUntil(own.key)
 	w := Waiting{
-		KeyHeld: max(0, time.Until(heldUntil)), ReplaysHeld: max(0, time.Until(status.ReplaysAt)),
-		Pace: status.Pace, BreakerOpen: status.Open, OutOfRoom: r.loan.refused,
-		LastFailure: r.mode.lastFailure(), Held: r.letters.cause,
+		KeyThrottled: max(0, time.Until(throttledUntil)), ReplaysThrottled: max(0, time.Until(status.ReplaysAt)),
+		Pace: status.Pace, BreakerOpen: status.Open, OutOfCapacity: r.reservation.denied,
+		LastFailure: r.mode.lastFailure(), Blocked: r.letters.cause,
 	}
 	w.Failures = slices.Clone(own.history)
 	head := own
@@ -106,12 +106,12 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	return w
 }
 
-// Held returns the remaining time for which the destination has rate-limited the common key of the deliveries. It
+// ThrottledFor returns the remaining time for which the destination has rate-limited the common key of the deliveries. It
 // returns 0 without a Run.
-func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration {
+func (c *Control) ThrottledFor(ctx context.Context, deliveries []Delivery) time.Duration {
 	until := make(chan time.Time, 1)
 	ask := func(r *runner) {
-		end, _ := r.mode.heldUntil(commonKey(r.cfg.Order, deliveries))
+		end, _ := r.mode.throttledUntil(commonKey(r.cfg.Order, deliveries))
 		until <- end
 	}
 	if c == nil || c.call(ctx, ask) != nil {
@@ -122,9 +122,9 @@ func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration
 
 // find returns the unfinished batch that contains seq, or nil.
 func (r *runner) find(seq uint64) *trackedBatch {
-	for _, bs := range slices.Backward(r.admitted.all()) { // its poison part comes first
-		if bs.first <= seq && seq <= bs.last && bs.phase != phaseFinished {
-			return bs
+	for _, batch := range slices.Backward(r.admitted.all()) { // its poison part comes first
+		if batch.first <= seq && seq <= batch.last && batch.phase != phaseFinished {
+			return batch
 		}
 	}
 	return nil
@@ -133,12 +133,12 @@ func (r *runner) find(seq uint64) *trackedBatch {
 // Retry makes the next attempt at the stuck batch that contains seq now, whatever the throttle says. It
 // reports success only after the commit. The status has no ID.
 func (c *Control) Retry(ctx context.Context, seq uint64) ReplayStatus {
-	answer := make(chan ReplayStatus, 1)
-	if err := c.call(ctx, func(r *runner) { r.retryNow(seq, answer) }); err != nil {
+	response := make(chan ReplayStatus, 1)
+	if err := c.call(ctx, func(r *runner) { r.retryNow(seq, response) }); err != nil {
 		return ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: " + err.Error()}
 	}
 	select {
-	case status := <-answer:
+	case status := <-response:
 		return status
 	case <-c.ended:
 	case <-ctx.Done():
@@ -146,24 +146,24 @@ func (c *Control) Retry(ctx context.Context, seq uint64) ReplayStatus {
 	return ReplayStatus{State: ReplayUnknown, Detail: "no result in time; look up the event with penstock explain"}
 }
 
-func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
-	bs := r.find(seq)
+func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
+	batch := r.find(seq)
 	switch {
-	case r.stuck[bs] == notStuck || bs.blocked > 0 || !r.mayStart():
-		answer <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
-	case len(r.mode.withdraw(func(queued *trackedBatch) bool { return queued == bs })) == 0:
-		answer <- ReplayStatus{State: ReplayInProgress}
+	case r.stuck[batch] == notStuck || batch.blocked > 0 || !r.mayStart():
+		response <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
+	case len(r.mode.withdraw(func(queued *trackedBatch) bool { return queued == batch })) == 0:
+		response <- ReplayStatus{State: ReplayInProgress}
 	default:
-		bs.operator = answer
-		r.mode.retryNow(bs)
+		batch.operator = response
+		r.mode.retryNow(batch)
 	}
 }
 
-// answer tells the waiting operator, if there is one.
-func (bs *trackedBatch) answer(state ReplayState, detail string) {
-	if bs.operator != nil {
-		bs.operator <- ReplayStatus{State: state, Detail: detail}
-		bs.operator = nil
+// respond tells the waiting operator, if there is one.
+func (batch *trackedBatch) respond(state ReplayState, detail string) {
+	if batch.operator != nil {
+		batch.operator <- ReplayStatus{State: state, Detail: detail}
+		batch.operator = nil
 	}
 }
 
@@ -173,11 +173,11 @@ func (r *runner) dropDiscarded() {
 	if r.cfg.Resolved == nil || len(r.stuck) == 0 {
 		return
 	}
-	discarded := func(bs *trackedBatch) bool {
-		return bs.attempts > 0 && bs.keys != nil && r.cfg.Resolved(bs.first, bs.last)
+	discarded := func(batch *trackedBatch) bool {
+		return batch.attempts > 0 && batch.keys != nil && r.cfg.Resolved(batch.first, batch.last)
 	}
-	for _, bs := range r.mode.withdraw(discarded) {
-		r.finish(bs)
+	for _, batch := range r.mode.withdraw(discarded) {
+		r.finish(batch)
 	}
 }
 
@@ -185,20 +185,20 @@ func (r *runner) dropDiscarded() {
 // for which a lane has been stuck.
 func (r *runner) stuckTotals() (parked, behind int, longest time.Duration) {
 	now := r.cfg.Now()
-	for bs, state := range r.stuck {
+	for batch, state := range r.stuck {
 		if state == stuckParked {
 			parked++
 		}
-		for _, key := range bs.keys {
+		for _, key := range batch.keys {
 			behind += len(r.lanes.byKey[key]) - 1
 		}
-		longest = max(longest, now.Sub(bs.firstFailed)-bs.paused)
+		longest = max(longest, now.Sub(batch.firstFailed)-batch.paused)
 	}
 	return parked, behind, longest
 }
 
-// parks reports whether bs blocks its lanes instead of becoming a dead letter. Poison is never parked,
+// parks reports whether the batch blocks its lanes instead of becoming a dead letter. Poison is never parked,
 // because waiting cannot help it.
-func (r *runner) parks(bs *trackedBatch) bool {
-	return bs.keys != nil && r.cfg.OnKeyFailure == "park"
+func (r *runner) parks(batch *trackedBatch) bool {
+	return batch.keys != nil && r.cfg.OnKeyFailure == "park"
 }

@@ -48,7 +48,7 @@ func TestADiscardFreesAParkedKeyWithinASecond(t *testing.T) {
 
 func TestTheRetriesOfOperatorsKeepToTheConcurrencyAndLaterAttemptsGoOnWithoutThem(t *testing.T) {
 	withParkedKeys(t, func(t *testing.T, w *harness) {
-		w.answerWith(distant(func(*Batch) Result { return transient() }))
+		w.respondWith(distant(func(*Batch) Result { return transient() }))
 		go w.control.Retry(t.Context(), 1)
 		require.Equal(t, 1, w.statusAt(0).InFlight)
 		require.Equal(t, ReplayNotDelivered, w.control.Retry(t.Context(), 2).State)

@@ -21,7 +21,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 		if os.Getenv("PENSTOCK_FULL") == "1" {
 			events = 50_000
 		}
-		var second, n, peak, refused, late, lateRefused int
+		var second, n, peak, rejected, late, lateRejected int
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			loop.Sleep(ctx, time.Millisecond)
@@ -41,9 +41,9 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 				late++
 			}
 			if n > allowed {
-				refused++
+				rejected++
 				if after {
-					lateRefused++
+					lateRejected++
 				}
 				return Result{Status: 429, Class: delivery.ClassTransient, RetryAfter: time.Second}
 			}
@@ -60,13 +60,13 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 		w.set(func() { require.Less(t, len(w.sends), 200, "a destination that is down is probed, not hammered") })
 		time.Sleep(5*time.Minute + 2*time.Second*time.Duration(events/allowed))
 		noError(t, stop)
-		t.Logf("peak %d a second, %d refused of %d", peak, refused, len(w.sends))
+		t.Logf("peak %d a second, %d rejected of %d", peak, rejected, len(w.sends))
 		for seq := range uint64(events) {
 			require.Equal(t, delivery.Delivered, w.kind(seq+1))
 		}
 		require.Empty(t, w.letters)
 		require.LessOrEqual(t, peak, 3*allowed)
-		require.Less(t, lateRefused*5, late, "%d of %d were refused", lateRefused, late)
+		require.Less(t, lateRejected*5, late, "%d of %d were rejected", lateRejected, late)
 	})
 }
 

@@ -52,9 +52,9 @@ func tryWebhook(ctx context.Context, e spec.Emitter, deps SinkDeps, id string) R
 	permit.End(time.Now(), sent)
 	switch {
 	case sent.OK:
-		sent.Reason = fmt.Sprint("the destination answered ", sent.Status)
+		sent.Reason = fmt.Sprint("the destination responded with ", sent.Status)
 	case ctx.Err() != nil:
-		sent.Reason = "no answer in time"
+		sent.Reason = "no response in time"
 	}
 	return sent.Result
 }

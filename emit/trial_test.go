@@ -21,7 +21,7 @@ import (
 	"penstock/internal/vnet"
 )
 
-func TestATestOfAWebhookSendsOneMarkedEventAndTellsTheAnswer(t *testing.T) {
+func TestATestOfAWebhookSendsOneMarkedEventAndTellsTheResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newReceiver(t, func(id string, w http.ResponseWriter, r *http.Request) {
 			assert.Equal(t, TestEventType, r.Header.Get("ce-type"))
@@ -32,7 +32,7 @@ func TestATestOfAWebhookSendsOneMarkedEventAndTellsTheAnswer(t *testing.T) {
 			}
 		})
 		e, deps := quick(g.URL).Emitter, SinkDeps{Network: bubble.Network(t)}
-		for id, reason := range map[string]string{"202": "answered 202", "503": "503", "silent": "no answer in time"} {
+		for id, reason := range map[string]string{"202": "responded with 202", "503": "503", "silent": "no response in time"} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			res := Try(ctx, e, deps, id)
 			cancel()
@@ -42,14 +42,14 @@ func TestATestOfAWebhookSendsOneMarkedEventAndTellsTheAnswer(t *testing.T) {
 	})
 }
 
-// refusingNetwork refuses each connection that the dialer itself allows.
-type refusingNetwork struct{ vnet.Network }
+// rejectingNetwork rejects each connection that the dialer itself allows.
+type rejectingNetwork struct{ vnet.Network }
 
-func (refusingNetwork) Dial(_ context.Context, d *net.Dialer, addr string) (net.Conn, error) {
+func (rejectingNetwork) Dial(_ context.Context, d *net.Dialer, addr string) (net.Conn, error) {
 	if d.Control == nil {
-		return nil, errRefused
+		return nil, errRejected
 	}
-	return nil, &net.OpError{Op: "dial", Err: cmp.Or(d.Control("tcp4", addr, nil), errRefused)}
+	return nil, &net.OpError{Op: "dial", Err: cmp.Or(d.Control("tcp4", addr, nil), errRejected)}
 }
 
 func TestAPrivateAddressIsDeniedIfTheNodeOrTheEmitterSaysSo(t *testing.T) {
@@ -57,7 +57,7 @@ func TestAPrivateAddressIsDeniedIfTheNodeOrTheEmitterSaysSo(t *testing.T) {
 		for _, c := range []struct{ node, emitter bool }{{false, false}, {true, false}, {false, true}} {
 			e := quick("http://10.0.0.1/").Emitter
 			e.Webhook.DenyPrivate = c.emitter
-			res := Try(t.Context(), e, SinkDeps{Network: refusingNetwork{}, DenyPrivate: c.node}, "id")
+			res := Try(t.Context(), e, SinkDeps{Network: rejectingNetwork{}, DenyPrivate: c.node}, "id")
 			require.Equal(t, c.node || c.emitter, strings.Contains(res.Reason, "private"), res.Reason)
 		}
 	})

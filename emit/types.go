@@ -30,7 +30,7 @@ type Outcome struct {
 	// Attempts counts the attempts since the previous report for this batch.
 	Attempts uint32
 	// At is when the last attempt ended, by Config.Now. It increases with every report for a batch, so
-	// the state machine can recognise a repeated proposal.
+	// the state machine can recognise a duplicate proposal.
 	At     time.Time
 	Class  delivery.Class
 	Status int
@@ -107,9 +107,9 @@ var (
 	// ErrStaleEpoch means that the emitter has a new epoch. A Proposer returns it, and Run passes it on.
 	ErrStaleEpoch = errors.New("stale epoch: the emitter has another owner")
 	// ErrHandover is the cancellation cause for a Run whose emitter continues in another Run, on any node.
-	// Attempts in flight then get Config.HandoverGrace, because aborted attempts are repeated.
+	// Attempts in flight then get Config.HandoverGrace, because aborted attempts are sent again.
 	ErrHandover = errors.New("the emitter is being handed over")
 	// ErrNotDrained means that a cancelled Run could not commit all its outcomes. Nothing is lost: those
-	// deliveries stay pending and are repeated with the same ids.
+	// deliveries stay pending and are sent again with the same ids.
 	ErrNotDrained = errors.New("known outcomes were not committed before the drain ended")
 )

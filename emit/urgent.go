@@ -10,31 +10,31 @@ func (p *push) withdraw(match func(*trackedBatch) bool) []*trackedBatch {
 	return p.schedule.remove(match)
 }
 
-func (p *push) retryNow(bs *trackedBatch) { p.requested.push(bs) }
+func (p *push) retryNow(batch *trackedBatch) { p.requested.push(batch) }
 
 // startRequested gives free slots to the attempts that operators have asked for.
 func (p *push) startRequested(now time.Time) {
 	for p.requested.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.requested.front()) {
-		bs := p.requested.pop()
-		p.run.slots.take(bs, phaseSending)
-		bs.pushed.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
-		p.launch(bs, "")
+		batch := p.requested.pop()
+		p.run.slots.take(batch, phaseSending)
+		batch.pushed.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
+		p.launch(batch, "")
 	}
 }
 
-// onRequested ends an attempt that an operator asked for. After a success, finish answers.
+// onRequested ends an attempt that an operator asked for. After a success, finish responds.
 func (p *push) onRequested(d *attemptDone) {
 	switch {
 	case d.gone:
-		d.bs.answer(ReplayResolved, "")
+		d.batch.respond(ReplayResolved, "")
 	case d.sent.Fate == target.CutOff:
-		d.bs.answer(ReplayUnknown, "interrupted; look up the event with penstock explain")
-	case d.sent.Fate != target.Answered:
-		d.bs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
+		d.batch.respond(ReplayUnknown, "interrupted; look up the event with penstock explain")
+	case d.sent.Fate != target.Responded:
+		d.batch.respond(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
 	case d.sent.OK:
-		delete(p.chooser.holds, d.bs.key)
+		delete(p.chooser.throttled, d.batch.key)
 	default:
-		d.bs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
+		d.batch.respond(ReplayNotDelivered, oneLine(d.sent.Reason))
 	}
 }
 
@@ -44,8 +44,8 @@ const hurryFor = time.Minute
 func (p *push) retryAll(now time.Time) (stuck int) {
 	p.hurryUntil = now.Add(hurryFor)
 	others := 0
-	p.hurry(now, func(bs *trackedBatch) bool {
-		if p.run.stuck[bs] != notStuck {
+	p.hurry(now, func(batch *trackedBatch) bool {
+		if p.run.stuck[batch] != notStuck {
 			stuck++
 			return true
 		}
@@ -65,8 +65,8 @@ func (p *push) hurryRest(now time.Time) {
 
 // hurry makes the chosen retries due.
 func (p *push) hurry(now time.Time, chosen func(*trackedBatch) bool) {
-	for _, bs := range p.schedule.remove(func(bs *trackedBatch) bool { return bs.attempts > 0 && !bs.pushed.limited && chosen(bs) }) {
-		bs.due = time.Time{}
-		p.schedule.add(bs, now)
+	for _, batch := range p.schedule.remove(func(batch *trackedBatch) bool { return batch.attempts > 0 && !batch.pushed.limited && chosen(batch) }) {
+		batch.due = time.Time{}
+		p.schedule.add(batch, now)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-func TestTooManyOpenFilesAreNoFailedAttempt(t *testing.T) { // R06
+func TestTooManyOpenFilesAreNoFailedAttempt(t *testing.T) {
 	fsys := errfs.Wrap(memfs.New(), nil)
 	s := open(t, fsys)
 	fsys.Set(func(op errfs.Op) error {

@@ -49,7 +49,7 @@ func content(t *testing.T, fsys vfs.FS, name string) string {
 	return string(b)
 }
 
-// journal shows each version of a file as it becomes visible, so that a repeat shows twice.
+// journal shows each version of a file as it becomes visible, so that a duplicate shows twice.
 func journal(base vfs.FS) (fsys vfs.FS, received func() []string) {
 	var mu sync.Mutex
 	var got []string
@@ -102,7 +102,7 @@ func TestFileHoldsOneStructuredEventPerLine(t *testing.T) {
 	}
 }
 
-func TestRetryOverwritesTheFileWithItself(t *testing.T) { // S12
+func TestRetryOverwritesTheFileWithItself(t *testing.T) {
 	fsys := memfs.New()
 	c := sinktest.Batch(id, "1", "2")
 	require.True(t, open(t, fsys).Deliver(t.Context(), c).OK)
@@ -130,7 +130,7 @@ func TestS12CrashAtAnyStepLeavesTheWholeFileOrNone(t *testing.T) {
 	s := open(t, fsys)
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	whole := content(t, base, id+".ndjson")
-	require.True(t, s.Deliver(t.Context(), c).OK, "the repeat succeeds despite crashes")
+	require.True(t, s.Deliver(t.Context(), c).OK, "the retry succeeds despite crashes")
 	acked := base.CrashClone(0, 0)
 	require.Equal(t, whole, content(t, acked, id+".ndjson"), "durable once delivered")
 	require.Greater(t, len(crashes), 40)

@@ -12,7 +12,7 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-// prepareAll prepares every schema version in b. An unknown or refused version fails only its own events.
+// prepareAll prepares every schema version in b. An unknown or rejected version fails only its own events.
 func (s session) prepareAll(ctx context.Context, channel *spec.Channel, b *sink.Batch, failures map[uint64]sink.Failure) error {
 	if s.prepared == nil {
 		return nil

@@ -1,5 +1,5 @@
 // Package pluginsink makes one delivery attempt through a sink plugin. It opens each new process, tells it the schemas
-// that a batch needs, and checks its answer. Package pluginhost runs the process, and package emit retries.
+// that a batch needs, and checks its response. Package pluginhost runs the process, and package emit retries.
 package pluginsink
 
 import (
@@ -96,15 +96,15 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		return summarize(b, failures)
 	}
 	batch.SettledBelow = settled
-	answer, err := pluginv1.NewSinkClient(p).Deliver(withTrace(ctx, b.Trace()), batch)
+	response, err := pluginv1.NewSinkClient(p).Deliver(withTrace(ctx, b.Trace()), batch)
 	if err != nil {
 		return failed(err)
 	}
-	if err := answer.Validate(batch); err != nil {
-		p.Kill(fmt.Errorf("its answer to Deliver is invalid: %w", err))
+	if err := response.Validate(batch); err != nil {
+		p.Kill(fmt.Errorf("its response to Deliver is invalid: %w", err))
 		return failed(p.Err())
 	}
-	for i, r := range answer.Results {
+	for i, r := range response.Results {
 		if r.Status == plugin.StatusFailed {
 			failures[batch.Deliveries[i].Seq] = failure(classes[r.Failure], p.Failure(r.Reason))
 		}
@@ -172,9 +172,9 @@ func CheckExactness(d *plugin.Description, semantics spec.Semantics, e *spec.Emi
 	switch need := e.RepeatWindow(scan); {
 	case semantics != spec.ExactlyOnce:
 	case d.Exactness == plugin.ExactnessNone:
-		return fmt.Errorf("the channel is exactly-once, but plugin %s does not recognise repeats with this configuration; use at-least-once", e.Plugin.Name)
+		return fmt.Errorf("the channel is exactly-once, but plugin %s does not recognise duplicates with this configuration; use at-least-once", e.Plugin.Name)
 	case d.DedupWindowMs > 0 && d.DedupWindowMs < uint64(need.Duration().Milliseconds()):
-		return fmt.Errorf("the channel is exactly-once, but the destination recognises a repeat for only %v, and retries and replays take up to %v; "+
+		return fmt.Errorf("the channel is exactly-once, but the destination recognises a duplicate for only %v, and retries and replays take up to %v; "+
 			"widen its window, or lower retry.ttl, retry.backoff.max and dead_letter.max_retries", spec.Duration(d.DedupWindowMs)*spec.Duration(time.Millisecond), need)
 	}
 	return nil

@@ -146,9 +146,9 @@ func TestARotatedSecretReachesThePluginAndNeverTheLog(t *testing.T) {
 
 func TestAnExactlyOnceChannelSendsNothingToASinkThatPromisesLess(t *testing.T) {
 	for reason, config := range map[string]testplugin.Config{
-		"does not recognise repeats": {},
-		"for only 2m":                {Exactness: plugin.ExactnessDedup, WindowMs: 120_000},
-		"needs dedup_window_ms":      {Exactness: plugin.ExactnessDedup},
+		"does not recognise duplicates": {},
+		"for only 2m":                   {Exactness: plugin.ExactnessDedup, WindowMs: 120_000},
+		"needs dedup_window_ms":         {Exactness: plugin.ExactnessDedup},
 	} {
 		b := start(t, config, spec.Plugin{})
 		b.channel.Semantics = spec.ExactlyOnce
@@ -174,7 +174,7 @@ func requireEnded(t *testing.T, fault string, g spec.Plugin, reason string) {
 	})
 }
 
-func TestAPluginThatAnswersNonsenseOrDiesIsReplaced(t *testing.T) {
+func TestAPluginThatRespondsWithNonsenseOrDiesIsReplaced(t *testing.T) {
 	requireEnded(t, "no-results", spec.Plugin{}, "0 results for 1 events")
 	requireEnded(t, "no-status", spec.Plugin{}, "result 0 has the status STATUS_UNSPECIFIED")
 	requireEnded(t, "huge-answer", spec.Plugin{}, "its answer to Deliver has more than 1049600 bytes")

@@ -38,7 +38,7 @@ func TestOverrideOfAStatusBeatsOverrideOfItsRange(t *testing.T) {
 	require.Equal(t, delivery.ClassAuth, c.Class(401))
 }
 
-func TestBadOverridesAreRefused(t *testing.T) {
+func TestBadOverridesAreRejected(t *testing.T) {
 	for _, m := range []map[string]string{{"2xx": "transient"}, {"200": "poison"}, {"6xx": "auth"}, {"abc": "auth"}, {"404": "sometimes"}, {"404": "none"}, {"": "auth"}} {
 		_, err := NewClassifier(m)
 		require.Error(t, err, "%v", m)

@@ -27,7 +27,7 @@ type Sink interface {
 
 // Joiner is a Sink that may take several batches in one attempt, because it does not rely on their ids.
 type Joiner interface {
-	// JoinsBatches must not block. Its answer may change.
+	// JoinsBatches must not block. Its result may change.
 	JoinsBatches() bool
 }
 
@@ -105,7 +105,7 @@ type Prior struct {
 	Class                   delivery.Class
 	Status                  int
 	Reason                  string
-	// RetryAfter is the delay that the last answer requested, or 0.
+	// RetryAfter is the delay that the last response requested, or 0.
 	RetryAfter time.Duration
 	// Paused is how long the emitter has been paused since FirstFailed.
 	Paused time.Duration
@@ -128,9 +128,9 @@ type Result struct {
 	RetryAfter time.Duration
 	// Reason is one human-readable line. Viewers read it, so it has only the node's own words and a code.
 	Reason string
-	// Body is the start of the other system's answer to a failed attempt, at most BodyKept bytes. It is not replicated.
+	// Body is the start of the other system's response to a failed attempt, at most BodyKept bytes. It is not replicated.
 	Body foreign.Text
-	// Failures is set by a sink that answers for each event, if some failed. It holds them by sequence number, and the
+	// Failures is set by a sink that responds for each event, if some failed. It holds them by sequence number, and the
 	// other events are delivered. OK is then false, and Class and Reason are those of one failure.
 	Failures map[uint64]Failure
 }

@@ -1,7 +1,7 @@
 // Package stdout writes each event as one line of structured CloudEvents JSON.
 //
 // It writes a batch in one piece, never interleaved with other emitters of this process. A pipe does not
-// deduplicate repeats, so this kind has idempotent_by none.
+// drop duplicates, so this kind has idempotent_by none.
 package stdout
 
 import (

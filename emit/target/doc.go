@@ -3,7 +3,7 @@
 //
 //	permit, again := t.Admit(now, request)   // the throttle: breaker, slots and pace; never blocks
 //	sent := permit.Send(ctx, batch)          // lease check, chaos points, the sink, metrics
-//	permit.End(now, sent)                    // frees the slot, and tells the throttle the answer
+//	permit.End(now, sent)                    // frees the slot, and tells the throttle the response
 //
 // The senders differ only by their [Kind]. kind.go has the table.
 //

@@ -17,25 +17,25 @@ const (
 // rules are the differences between the kinds. Everything else is the same for all.
 type rules struct {
 	// forced attempts pass at once and take no slot, because an operator waits for them. The throttle still learns
-	// from their answers.
+	// from their responses.
 	forced bool
-	// repeat attempts send events again. Their failures never stop new events, and they cannot take all slots.
-	repeat bool
+	// resend attempts send events again. Their failures never stop new events, and they cannot take all slots.
+	resend bool
 	// replay attempts have their own chaos points and labels in metrics. Unless they are forced, they leave every
 	// other turn of a rate to pending deliveries, and a rate limit on one of them delays them all.
 	replay bool
-	// final attempts are never repeated, so one that is cut off counts as failed.
+	// final attempts are never retried, so one that is cut off counts as failed.
 	final bool
 }
 
 var kinds = [...]rules{
 	First:     {},
 	Only:      {final: true},
-	Retry:     {repeat: true},
-	Urgent:    {repeat: true, forced: true},
-	Scheduled: {replay: true, repeat: true},
-	Manual:    {replay: true, repeat: true, forced: true},
-	Job:       {replay: true, repeat: true},
+	Retry:     {resend: true},
+	Urgent:    {resend: true, forced: true},
+	Scheduled: {replay: true, resend: true},
+	Manual:    {replay: true, resend: true, forced: true},
+	Job:       {replay: true, resend: true},
 }
 
 // Request describes an attempt to the throttle.

@@ -75,7 +75,7 @@ func (m *meter) attempt(outcome string, took time.Duration) {
 	m.seconds.Observe(took.Seconds())
 }
 
-// outcomeOf returns the label of an attempt that was answered or cut off.
+// outcomeOf returns the label of an attempt that got a response or was cut off.
 func outcomeOf(kind rules, sent *Sent) string {
 	switch {
 	case sent.Fate == CutOff && kind.final:

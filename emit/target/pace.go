@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// pacer finds the request rate that a destination accepts. A refusal is a 429 or an answer with Retry-After.
+// pacer finds the request rate that a destination accepts. Here 429 also stands for any other response with Retry-After.
 //
-// A refusal starts a measurement. If a large share of the answers are refusals, the rate drops to just below
-// the accepted rate. Under a limit on the whole destination that ends the refusals, and the rate stays for
-// paceRest. Refusals that continue concern some events only, so the rate rises again.
+// A 429 starts a measurement. If a large share of the responses are 429s, the rate drops to just below
+// the accepted rate. Under a limit on the whole destination that ends the 429s, and the rate stays for
+// paceRest. 429s that continue concern some events only, so the rate rises again.
 //
-// Near a known limit the rate rises in small steps, and a few refusals suffice to lower it. A large step would
-// stop an emitter with few keys, because each refusal holds one of them.
+// Near a known limit the rate rises in small steps, and a few 429s suffice to lower it. A large step would
+// stop an emitter with few keys, because each 429 throttles one of them.
 //
 // The zero value imposes no limit. The Target's mutex guards it.
 type pacer struct {
@@ -20,62 +20,62 @@ type pacer struct {
 	rest     time.Duration // set if the last change lowered the rate
 	nearTo   float64       // lower rates are near a known limit
 	raiseAt  time.Time     // not before; zero until the rest begins
-	settled  time.Time     // earlier refusals answer requests that were sent at the old rate
+	settled  time.Time     // earlier 429s belong to requests that were sent at the old rate
 	pauseTo  time.Time     // no requests before
 	measured bool          // the last lower rate was not a guess
 
 	sample sample
-	recent secondCounter        // accepted requests
-	inRow  int                  // refusals since the last accepted request
-	keys   [paceRefusals]uint64 // the order keys of the latest refusals
+	recent secondCounter       // accepted requests
+	inRow  int                 // 429s since the last accepted request
+	keys   [paceLimited]uint64 // the order keys of the latest 429s
 }
 
-// sample counts the answers since a refusal. Any burst allowance was used up at that moment, so the accepted
+// sample counts the responses since a 429. Any burst allowance was used up at that moment, so the accepted
 // requests show the sustained limit.
 type sample struct {
 	since, previous, last time.Time
-	accepted, refused     int
+	accepted, limited     int
 	before                float64 // requests accepted in the second before
-	// interrupted means that the emitter ran out of requests, for example because all its keys were held. The
+	// interrupted means that the emitter ran out of requests, for example because all its keys were throttled. The
 	// accepted requests then understate the limit.
 	interrupted bool
 }
 
-// acceptedRate leaves out the wait for a closing refusal, which would understate the limit of a one-second window.
-func (s sample) acceptedRate(endsRefused bool) float64 {
+// acceptedRate leaves out the wait for a closing 429, which would understate the limit of a one-second window.
+func (s sample) acceptedRate(endsLimited bool) float64 {
 	end := s.last
-	if endsRefused {
+	if endsLimited {
 		end = s.previous
 	}
 	return float64(s.accepted) / max(sampleMin, end.Sub(s.since)).Seconds()
 }
 
-func (s sample) share() float64 { return float64(s.refused) / float64(s.accepted+s.refused) }
+func (s sample) share() float64 { return float64(s.limited) / float64(s.accepted+s.limited) }
 
 const (
-	paceRefusals = 8    // fewer refusals do not lower the rate
-	paceShare    = 0.15 // nor does a smaller share of the answers
-	paceMost     = 0.75 // this share lowers the rate even twice in a row
-	paceMargin   = 0.99 // of the accepted rate
-	paceStep     = 1.3  // large enough to exceed paceShare at once, because a slow approach costs more refusals
-	paceUsed     = 0.7  // of the rate; an emitter that sends less has run out of requests
-	paceFloor    = 1.0  // requests per second
+	paceLimited = 8    // fewer 429s do not lower the rate
+	paceShare   = 0.15 // nor does a smaller share of the responses
+	paceMost    = 0.75 // this share lowers the rate even twice in a row
+	paceMargin  = 0.99 // of the accepted rate
+	paceStep    = 1.3  // large enough to exceed paceShare at once, because a slow approach costs more 429s
+	paceUsed    = 0.7  // of the rate; an emitter that sends less has run out of requests
+	paceFloor   = 1.0  // requests per second
 
 	// These apply near a known limit.
-	nearRefusals = 3
-	nearShare    = 0.04
-	nearStep     = 1.04
-	nearMinStep  = 2.0 // requests per second
-	nearRange    = 1.4 // of the accepted rate
+	nearLimited = 3
+	nearShare   = 0.04
+	nearStep    = 1.04
+	nearMinStep = 2.0 // requests per second
+	nearRange   = 1.4 // of the accepted rate
 
 	paceRest      = time.Minute     // after a measurement
-	paceFirstRest = 5 * time.Second // after the first one, which held keys often make too low
+	paceFirstRest = 5 * time.Second // after the first one, which throttled keys often make too low
 	paceShortRest = 2 * time.Second // after a guess
 
-	sampleAnswers = 32
-	sampleGap     = 150 * time.Millisecond
-	sampleMin     = time.Second
-	sampleMax     = 10 * time.Second
+	sampleResponses = 32
+	sampleGap       = 150 * time.Millisecond
+	sampleMin       = time.Second
+	sampleMax       = 10 * time.Second
 )
 
 // interval returns the time between two requests.
@@ -90,11 +90,11 @@ func (p *pacer) interval() time.Duration {
 func (p *pacer) accepted(now time.Time) {
 	p.inRow = 0
 	p.recent.add(now)
-	if p.raiseAt.IsZero() && !now.Before(p.settled) { // the rest must not pass while all keys are held
+	if p.raiseAt.IsZero() && !now.Before(p.settled) { // the rest must not pass while all keys are throttled
 		p.raiseAt = now.Add(p.rest)
 	}
 	switch {
-	case p.sample.refused > 0:
+	case p.sample.limited > 0:
 		p.sample.accepted++
 		p.judge(now)
 	case p.rate > 0 && p.mayRaise(now):
@@ -102,7 +102,7 @@ func (p *pacer) accepted(now time.Time) {
 	}
 }
 
-// mayRaise waits longer if the emitter does not use its rate, because most keys are probably still held.
+// mayRaise waits longer if the emitter does not use its rate, because most keys are probably still throttled.
 func (p *pacer) mayRaise(now time.Time) bool {
 	if p.raiseAt.IsZero() || now.Before(p.raiseAt) {
 		return false
@@ -120,24 +120,24 @@ func (p *pacer) step() float64 {
 	return min(max(nearStep, 1+nearMinStep/p.rate), paceStep)
 }
 
-// tooMany reports whether the refusals of s indicate a limit on the whole destination.
+// tooMany reports whether the 429s of s indicate a limit on the whole destination.
 func (p *pacer) tooMany(s sample) bool {
 	if p.near() {
-		return s.refused >= nearRefusals && s.share() >= nearShare
+		return s.limited >= nearLimited && s.share() >= nearShare
 	}
-	return s.refused >= paceRefusals && s.share() >= paceShare
+	return s.limited >= paceLimited && s.share() >= paceShare
 }
 
-// refused notes the first refusal of a batch. A key that was refused recently does not count, because it
+// limited notes the first 429 of a batch. A key that got a 429 recently does not count, because it
 // probably has a limit of its own. It reports whether the destination accepts nothing.
-func (p *pacer) refused(now time.Time, key uint64) (total bool) {
+func (p *pacer) limited(now time.Time, key uint64) (total bool) {
 	if now.Before(p.settled) || key != 0 && slices.Contains(p.keys[:], key) {
 		return false
 	}
 	copy(p.keys[1:], p.keys[:])
 	p.keys[0] = key
 	p.inRow++
-	if p.inRow >= paceRefusals {
+	if p.inRow >= paceLimited {
 		switch recent := p.recent.perSecond(now); {
 		case recent == 0:
 			*p = pacer{}
@@ -149,10 +149,10 @@ func (p *pacer) refused(now time.Time, key uint64) (total bool) {
 			return false
 		}
 	}
-	if p.sample.refused == 0 {
+	if p.sample.limited == 0 {
 		p.sample = sample{since: now, last: now, before: p.recent.perSecond(now)}
 	}
-	p.sample.refused++
+	p.sample.limited++
 	p.judge(now)
 	return false
 }
@@ -166,12 +166,12 @@ func (p *pacer) judge(now time.Time) {
 	p.sample.last = now
 	s := p.sample
 	took := now.Sub(s.since)
-	answers := s.accepted + s.refused
-	if took < sampleMin || took < sampleMax && s.refused < paceRefusals && answers < sampleAnswers {
+	responses := s.accepted + s.limited
+	if took < sampleMin || took < sampleMax && s.limited < paceLimited && responses < sampleResponses {
 		return
 	}
 	p.sample = sample{}
-	s.interrupted = s.interrupted || float64(answers) < paceUsed*p.rate*took.Seconds()
+	s.interrupted = s.interrupted || float64(responses) < paceUsed*p.rate*took.Seconds()
 	p.adjust(now, s)
 }
 
@@ -183,9 +183,9 @@ func (p *pacer) adjust(now time.Time, s sample) {
 			p.raise(now, p.step())
 		}
 	case s.interrupted && p.rate > 0: // measure again, from below
-		refusedAt := p.rate
-		p.lower(now, refusedAt/(paceStep*paceStep), 0)
-		p.nearTo = refusedAt
+		limitedAt := p.rate
+		p.lower(now, limitedAt/(paceStep*paceStep), 0)
+		p.nearTo = limitedAt
 	case s.interrupted:
 		p.lower(now, max(accepted, s.before), paceShortRest)
 	case s.share() >= paceMost: // only a guess, because this may be a burst of one tenant
@@ -198,8 +198,8 @@ func (p *pacer) adjust(now time.Time, s sample) {
 	}
 }
 
-// adopt lowers the rate to a measured limit. It pauses for the refused share of a second if the destination's
-// allowance is used up, because further requests would only get more keys held.
+// adopt lowers the rate to a measured limit. It pauses for the rate-limited share of a second if the destination's
+// allowance is used up, because further requests would only get more keys throttled.
 func (p *pacer) adopt(now time.Time, limit, share float64) {
 	rest := paceFirstRest
 	usedUp := p.near() || p.inRow > 1

@@ -81,8 +81,8 @@ const (
 	NotMade
 	// CutOff: the context ended during the attempt. The destination may have the batch.
 	CutOff
-	// Answered: the result is the destination's answer, or its failure to give one.
-	Answered
+	// Responded: the result is the destination's response, or its failure to give one.
+	Responded
 )
 
 // Sent is the result of Send. A failed attempt always has a valid class. The zero value means that nothing was sent.
@@ -113,7 +113,7 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	case !sent.OK && ctx.Err() != nil:
 		sent.Fate = CutOff
 	default:
-		sent.Fate = Answered
+		sent.Fate = Responded
 	}
 	if !sent.OK && (sent.Class == delivery.ClassNone || sent.Class > delivery.ClassPoison) {
 		sent.Class = delivery.ClassTransient
@@ -159,8 +159,8 @@ func (t *Target) Status() Status {
 	defer t.mu.Unlock()
 	h := &t.throttle
 	return Status{
-		Open: h.repeats.isOpen(), OpenSince: h.repeats.since, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
-		ProbeAt: later(h.fresh.probeAt, h.repeats.probeAt), LastOK: h.lastOK, FailingSince: h.failingSince, LastFailure: h.lastFailure, ramping: h.limit < h.slots,
+		Open: h.resends.isOpen(), OpenSince: h.resends.since, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
+		ProbeAt: later(h.fresh.probeAt, h.resends.probeAt), LastOK: h.lastOK, FailingSince: h.failingSince, LastFailure: h.lastFailure, ramping: h.limit < h.slots,
 	}
 }
 
@@ -168,12 +168,12 @@ func (t *Target) Status() Status {
 func (t *Target) ProbeNow(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, b := range []*breaker{&t.throttle.fresh, &t.throttle.repeats} {
+	for _, b := range []*breaker{&t.throttle.fresh, &t.throttle.resends} {
 		if b.isOpen() {
 			b.probeAt = now
 		}
 	}
-	return t.throttle.repeats.isOpen()
+	return t.throttle.resends.isOpen()
 }
 
 // Healthy reports whether the destination runs at full speed, and can thus take replays too.

@@ -15,14 +15,14 @@ import (
 
 // destination is a sink and a lease.
 type destination struct {
-	answer    func() sink.Result
+	response  func() sink.Result
 	calls     int
 	leaseLost bool
 }
 
 func (d *destination) Deliver(context.Context, *sink.Batch) sink.Result {
 	d.calls++
-	return d.answer()
+	return d.response()
 }
 func (d *destination) Close() error { return nil }
 func (d *destination) Valid() bool  { return !d.leaseLost }
@@ -44,28 +44,28 @@ func TestEveryAttemptIsCountedOnceUnderItsLabel(t *testing.T) {
 	ok, denied := sink.Result{OK: true}, sink.Result{Class: delivery.ClassAuth}
 	for _, c := range []struct {
 		kinds     []Kind
-		answer    sink.Result
+		response  sink.Result
 		cancelled bool // during the attempt
 		fate      Fate
 		label     string
 	}{
-		{[]Kind{First, Only, Retry, Urgent}, ok, false, Answered, "delivered"},
-		{[]Kind{First, Only, Retry, Urgent}, ok, true, Answered, "delivered"},
-		{[]Kind{First, Only, Retry, Urgent}, denied, false, Answered, "auth"},
-		{[]Kind{First, Only, Retry, Urgent}, sink.Result{}, false, Answered, "transient"},
-		{[]Kind{Scheduled, Manual, Job}, ok, false, Answered, "replay_delivered"},
-		{[]Kind{Scheduled, Manual, Job}, denied, false, Answered, "replay_failed"},
+		{[]Kind{First, Only, Retry, Urgent}, ok, false, Responded, "delivered"},
+		{[]Kind{First, Only, Retry, Urgent}, ok, true, Responded, "delivered"},
+		{[]Kind{First, Only, Retry, Urgent}, denied, false, Responded, "auth"},
+		{[]Kind{First, Only, Retry, Urgent}, sink.Result{}, false, Responded, "transient"},
+		{[]Kind{Scheduled, Manual, Job}, ok, false, Responded, "replay_delivered"},
+		{[]Kind{Scheduled, Manual, Job}, denied, false, Responded, "replay_failed"},
 		{[]Kind{First, Retry, Urgent, Scheduled, Manual, Job}, denied, true, CutOff, "cut_off"},
 		{[]Kind{Only}, denied, true, CutOff, "transient"},
 		{[]Kind{First, Only, Retry, Urgent, Scheduled, Manual, Job}, sink.NoDescriptor, true, NotMade, ""},
 	} {
 		for _, kind := range c.kinds {
 			ctx, cancel := context.WithCancel(t.Context())
-			d := &destination{answer: func() sink.Result {
+			d := &destination{response: func() sink.Result {
 				if c.cancelled {
 					cancel()
 				}
-				return c.answer
+				return c.response
 			}}
 			m := NewMetrics(nil)
 			sent := admit(New(d, d, Config{Channel: "ch", Emitter: emitter(), Metrics: m}), kind).Send(ctx, &sink.Batch{})
@@ -111,7 +111,7 @@ func TestAFailureKeepsItsClassAndOnlyTwoClassesRejectEvents(t *testing.T) {
 		delivery.ClassPermanent: delivery.ClassPermanent, delivery.ClassPoison: delivery.ClassPoison,
 		delivery.ClassAuth: delivery.ClassAuth, delivery.ClassPoison + 1: delivery.ClassTransient,
 	} {
-		d := &destination{answer: func() sink.Result { return sink.Result{Class: class} }}
+		d := &destination{response: func() sink.Result { return sink.Result{Class: class} }}
 		require.Equal(t, want, admit(New(d, d, Config{}), First).Send(t.Context(), &sink.Batch{}).Class)
 		require.Equal(t, want == delivery.ClassPermanent || want == delivery.ClassPoison, Rejected(want))
 	}

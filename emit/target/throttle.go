@@ -11,27 +11,27 @@ import (
 )
 
 // throttle limits the load on one destination. enter has the rule for admitting an attempt, and learn the rule for
-// its answer. The Target's mutex guards it.
+// its response. The Target's mutex guards it.
 //
-// A repeat is a retry or a replay. Its event is known to fail, so its failure says nothing about new events (F13).
+// A resend is a retry or a replay. Its event is known to fail, so its failure says nothing about new events.
 //
 //   - A failure is a network error, a timeout, 5xx, 408, 425 or rejected credentials. It does not count if another
 //     attempt succeeded while it ran.
-//   - After repeatFailures failures in a row and a second without success, repeats are only probed.
+//   - After resendFailures failures in a row and a second without success, resends are only probed.
 //   - After newFailures failures of new events in a row, new events are only probed too.
 //   - One success ends both. So does the rejection of a single event (other 4xx). If new events were stopped,
 //     concurrency starts at two and rises by one with each success, so that the backlog does not overload the
 //     destination again.
-//   - Repeats leave a quarter of the slots to new events.
+//   - Resends leave a quarter of the slots to new events.
 //   - Requests are spaced evenly, at the emitter's rate or at the lower one that the pacer has found. If the
 //     destination rate-limits every request, everything is only probed.
 type throttle struct {
 	retry spec.Retry
 	seed  uint64
 
-	fresh, repeats breaker // for new events, and for repeats
+	fresh, resends breaker // for new events, and for resends
 	leastFailures  int     // Config.BreakerFailures
-	refusing       bool    // the latest failure was a rate limit
+	rateLimiting   bool    // the latest failure was a rate limit
 	lastAlive      time.Time
 	lastOK         time.Time
 	failingSince   time.Time // only for Status, like lastFailure
@@ -40,7 +40,7 @@ type throttle struct {
 	slots     int // from the spec's concurrency
 	limit     int // slots that may be used now
 	inFlight  int
-	repeating int // of inFlight
+	resending int // of inFlight
 
 	interval    time.Duration // from the spec's rate
 	pace        pacer
@@ -50,11 +50,11 @@ type throttle struct {
 }
 
 const (
-	repeatFailures = 8
-	repeatPatience = time.Second
+	resendFailures = 8
+	resendPatience = time.Second
 	// newFailures is high enough that a destination which fails every second event never looks down.
 	newFailures = 32
-	// firstLimit lets a new event run beside a repeat that hangs.
+	// firstLimit lets a new event run beside a resend that hangs.
 	firstLimit = 2
 
 	// probeMax is the longest pause between two probes, and longProbeMax that in a long outage.
@@ -81,8 +81,8 @@ type ticket struct {
 }
 
 func (t *throttle) breakerOf(kind rules) *breaker {
-	if kind.repeat {
-		return &t.repeats
+	if kind.resend {
+		return &t.resends
 	}
 	return &t.fresh
 }
@@ -111,13 +111,13 @@ func (t *throttle) enter(now time.Time, q Request) (admitted ticket, ok bool, ag
 }
 
 func (t *throttle) hasSlot(kind rules) bool {
-	return t.inFlight < t.limit && (!kind.repeat || t.repeating < max(1, t.limit*3/4))
+	return t.inFlight < t.limit && (!kind.resend || t.resending < max(1, t.limit*3/4))
 }
 
 func (t *throttle) count(kind rules, n int) {
 	t.inFlight += n
-	if kind.repeat {
-		t.repeating += n
+	if kind.resend {
+		t.resending += n
 	}
 }
 
@@ -140,12 +140,12 @@ func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
 	if a.probe {
 		t.breakerOf(kind).probing = false
 	}
-	if sent.Fate == Answered {
+	if sent.Fate == Responded {
 		t.learn(now, a, &sent.Result)
 	}
 }
 
-// learn draws the conclusions from an answer.
+// learn draws the conclusions from a response.
 func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 	kind := kinds[a.Kind]
 	limited := !res.OK && RateLimited(res.Status, res.RetryAfter)
@@ -157,12 +157,12 @@ func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 	}
 	switch {
 	case limited && !t.breakerOf(kind).isOpen():
-		if a.setsPace() && t.pace.refused(now, a.Key) {
-			t.refusing = true
-			t.open(now, &t.fresh, &t.repeats)
+		if a.setsPace() && t.pace.limited(now, a.Key) {
+			t.rateLimiting = true
+			t.open(now, &t.fresh, &t.resends)
 		}
 	case limited || !res.OK && !Rejected(res.Class):
-		t.refusing = limited
+		t.rateLimiting = limited
 		t.failed(now, a)
 		if !limited && res.Status != 0 { // it has passed the destination's rate limit
 			t.pace.accepted(now)
@@ -181,7 +181,7 @@ func (t *throttle) succeeded(now time.Time, took bool) {
 		t.limit = min(firstLimit, t.slots)
 	}
 	t.fresh = breaker{}
-	t.repeats = breaker{}
+	t.resends = breaker{}
 	t.lastAlive = now
 	t.failingSince = time.Time{}
 	if took {
@@ -198,20 +198,20 @@ func (t *throttle) failed(now time.Time, a ticket) {
 	if b := t.breakerOf(kind); a.probe && b.isOpen() {
 		t.pause(now, b)
 	}
-	t.repeats.failures++
-	if t.repeats.failures >= max(repeatFailures, t.leastFailures) && now.Sub(t.lastAlive) >= repeatPatience {
-		t.open(now, &t.repeats)
+	t.resends.failures++
+	if t.resends.failures >= max(resendFailures, t.leastFailures) && now.Sub(t.lastAlive) >= resendPatience {
+		t.open(now, &t.resends)
 	}
-	if kind.repeat {
+	if kind.resend {
 		return
 	}
 	enough := newFailures
 	if kind.final { // each failure loses events
-		enough = repeatFailures
+		enough = resendFailures
 	}
 	t.fresh.failures++
 	if t.fresh.failures >= max(enough, t.leastFailures) {
-		t.open(now, &t.fresh, &t.repeats)
+		t.open(now, &t.fresh, &t.resends)
 	}
 }
 
@@ -228,7 +228,7 @@ func (t *throttle) open(now time.Time, breakers ...*breaker) {
 // ten minutes into an outage, to longProbeMax after an hour. A destination that rate-limits is not down, so it stays.
 func (t *throttle) pause(now time.Time, b *breaker) {
 	most := probeMax
-	if b.isOpen() && !t.refusing {
+	if b.isOpen() && !t.rateLimiting {
 		most = min(max(probeMax, now.Sub(b.since)/60), longProbeMax)
 	}
 	b.pause(now, now.Add(min(Backoff(t.retry, t.seed, b.pauses+1), most)))

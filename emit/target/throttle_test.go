@@ -22,11 +22,11 @@ func admit(g *Target, kind Kind) Permit {
 	return p
 }
 
-// try passes an answer to the throttle, if the throttle admits the attempt.
+// try passes a response to the throttle, if the throttle admits the attempt.
 func try(g *Target, kind Kind, res sink.Result) bool {
 	p := admit(g, kind)
 	if p.Granted() {
-		p.End(time.Now(), Sent{res, Answered})
+		p.End(time.Now(), Sent{res, Responded})
 	}
 	return p.Granted()
 }
@@ -38,7 +38,7 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 		g := New(nil, nil, Config{Emitter: e, Seed: 1})
 		down, up := sink.Result{Class: delivery.ClassTransient}, sink.Result{OK: true}
 		for n := range newFailures {
-			require.Equal(t, n >= repeatFailures, g.Status().Open)
+			require.Equal(t, n >= resendFailures, g.Status().Open)
 			require.True(t, try(g, First, down))
 		}
 		require.True(t, g.Status().Open)
@@ -65,13 +65,13 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 		require.True(t, try(g, First, up), "one first attempt is admitted beside the probe")
 		require.False(t, g.Status().Open)
 		require.Equal(t, 2, g.Status().Limit, "the backlog is not released at once")
-		retry.End(time.Now(), Sent{up, Answered})
+		retry.End(time.Now(), Sent{up, Responded})
 		for range 8 {
 			try(g, First, up)
 		}
 		require.True(t, g.Status().Healthy(time.Now()))
 		for range 100 {
-			require.True(t, try(g, First, sink.Result{Class: delivery.ClassPermanent, Status: 400}), "a refusal is an answer")
+			require.True(t, try(g, First, sink.Result{Class: delivery.ClassPermanent, Status: 400}), "a rejection is a response")
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestF13AttemptsThatHangBesideASuccessAreNoOutage(t *testing.T) {
 		require.True(t, try(g, First, sink.Result{OK: true}))
 		time.Sleep(14 * time.Second)
 		for _, p := range hanging {
-			p.End(time.Now(), Sent{sink.Result{Class: delivery.ClassTransient}, Answered})
+			p.End(time.Now(), Sent{sink.Result{Class: delivery.ClassTransient}, Responded})
 		}
 		require.True(t, g.Status().Healthy(time.Now()))
 	})

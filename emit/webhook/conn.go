@@ -22,12 +22,12 @@ var copyBuffers = sync.Pool{New: func() any { return new([copyBytes]byte) }}
 // conn is a connection to the destination, above TLS.
 type conn struct {
 	net.Conn
-	answers *answerReader
+	responses *responseReader
 }
 
-func newConn(c net.Conn) conn { return conn{c, newAnswerReader(c)} }
+func newConn(c net.Conn) conn { return conn{c, newResponseReader(c)} }
 
-func (c conn) Read(p []byte) (int, error) { return c.answers.Read(p) }
+func (c conn) Read(p []byte) (int, error) { return c.responses.Read(p) }
 
 // ReadFrom sends a body in few writes. Without it, net/http allocates 32 KiB for each request and writes that much
 // at a time.
@@ -66,7 +66,7 @@ func (d dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // with returns a dial function for net/http, with TLS unless config is nil. net/http lets a dial outlive its
-// request, so the dialer's timeout bounds the connection and its handshake together (B16).
+// request, so the dialer's timeout bounds the connection and its handshake together.
 func (d dialer) with(config *tls.Config) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, d.Timeout)

@@ -50,7 +50,7 @@ func TestS03DenyPrivateIsCheckedAtTheDialAndSendsNothing(t *testing.T) {
 func TestS03RedirectsAreNotFollowedAndLeakNoHeader(t *testing.T) {
 	target := newReceiver(t)
 	from := newReceiver(t)
-	from.answer = func(w http.ResponseWriter, _ *http.Request) {
+	from.response = func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", target.URL)
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}

@@ -31,7 +31,7 @@ func TestHole17TheURLTakesSecretsByReference(t *testing.T) {
 	t.Setenv("PENSTOCK_TEST_TOKEN", value)
 	r := newReceiver(t)
 	got := make(chan string, 1)
-	r.answer = func(_ http.ResponseWriter, req *http.Request) { got <- fmt.Sprint(req.URL.Path, req.URL.Query()) }
+	r.response = func(_ http.ResponseWriter, req *http.Request) { got <- fmt.Sprint(req.URL.Path, req.URL.Query()) }
 	s := newSink(t, r.URL+"/${env:PENSTOCK_TEST_TOKEN}?key=${env:PENSTOCK_TEST_TOKEN}")
 	require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).OK)
 	require.Equal(t, "/"+value+"map[key:["+value+"]]", <-got)

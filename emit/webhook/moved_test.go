@@ -32,13 +32,13 @@ func newMovingHost(t *testing.T, status int32) *movingHost {
 	h.sink.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		h.dials.Add(1)
 		client, server := net.Pipe()
-		go answerWith(server, h.status.Load())
+		go respondWith(server, h.status.Load())
 		return client, nil
 	}
 	return h
 }
 
-func answerWith(c net.Conn, status int32) {
+func respondWith(c net.Conn, status int32) {
 	for in := bufio.NewReader(c); ; {
 		req, err := http.ReadRequest(in)
 		if err != nil {

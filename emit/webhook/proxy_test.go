@@ -24,22 +24,22 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// testProxy leads every tunnel to one receiver, unless refuse handles the request.
+// testProxy leads every tunnel to one receiver, unless reject handles the request.
 type testProxy struct {
 	address string
-	refuse  func(http.ResponseWriter, *http.Request) bool
+	reject  func(http.ResponseWriter, *http.Request) bool
 
 	mu    sync.Mutex
 	asked []string
 }
 
-func newTestProxy(t *testing.T, to *receiver, refuse func(http.ResponseWriter, *http.Request) bool) *testProxy {
-	p, network := &testProxy{refuse: refuse}, bubble.Network(t)
+func newTestProxy(t *testing.T, to *receiver, reject func(http.ResponseWriter, *http.Request) bool) *testProxy {
+	p, network := &testProxy{reject: reject}, bubble.Network(t)
 	p.address = bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p.mu.Lock()
 		p.asked = append(p.asked, r.Method+" "+r.RequestURI)
 		p.mu.Unlock()
-		if p.refuse != nil && p.refuse(w, r) {
+		if p.reject != nil && p.reject(w, r) {
 			return
 		}
 		far, err := network.Dial(r.Context(), &net.Dialer{}, to.Listener.Addr().String())
@@ -91,7 +91,7 @@ func TestQ28AttemptsShareOneTunnelAndTheDestinationGetsNoCredentialsOfTheProxy(t
 		require.Equal(t, []string{"CONNECT hooks.example:80"}, p.requests())
 
 		r.mu.Lock()
-		r.answer = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusGone) }
+		r.response = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusGone) }
 		r.mu.Unlock()
 		require.Equal(t, http.StatusGone, deliverOne(t, s).Status)
 	})
@@ -114,7 +114,7 @@ func TestQ28TLSRunsInsideTheTunnelAndChecksTheDestinationsName(t *testing.T) {
 }
 
 func TestQ28AFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
-	answer := func(status int) http.HandlerFunc {
+	response := func(status int) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, r.Header.Get("Proxy-Authorization"), status)
 		}
@@ -125,9 +125,9 @@ func TestQ28AFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
 		timeout time.Duration
 		want    string
 	}{
-		{answer(407), time.Second, "answered CONNECT with 407 Proxy Authentication Required"},
-		{answer(403), time.Second, "answered CONNECT with 403"},
-		{answer(502), time.Second, "answered CONNECT with 502"},
+		{response(407), time.Second, "responded to CONNECT with 407 Proxy Authentication Required"},
+		{response(403), time.Second, "responded to CONNECT with 403"},
+		{response(502), time.Second, "responded to CONNECT with 502"},
 		{hang, time.Second, "within"},
 		{hang, time.Minute, "did not open a tunnel within 10s"},
 		{func(w http.ResponseWriter, _ *http.Request) {

@@ -38,7 +38,7 @@ const (
 )
 
 // The limits for an event's headers in binary mode. Many servers accept 8 KiB in 100 headers, and the request's
-// other headers need room too.
+// other headers need space too.
 const (
 	maxBinaryHeaderBytes = 6 << 10
 	maxBinaryHeaders     = 64
@@ -93,7 +93,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 	return req, nil
 }
 
-// preventResend keeps net/http from repeating a request that the destination may have read, which would break
+// preventResend keeps net/http from resending a request that the destination may have read, which would break
 // at-most-once. The transport does that for a POST with one of these headers, but it looks only for the
 // canonical spelling.
 func preventResend(header http.Header) {
@@ -105,7 +105,7 @@ func preventResend(header http.Header) {
 	}
 }
 
-// escapeQuery percent-encodes the bytes that servers refuse in a query, because net/http escapes only the path.
+// escapeQuery percent-encodes the bytes that servers reject in a query, because net/http escapes only the path.
 // Separators and existing escapes stay as they are.
 func escapeQuery(query string) string {
 	var out strings.Builder
@@ -149,7 +149,7 @@ func encode(b *sink.Batch, mode string, several *body) (http.Header, []byte) {
 	return http.Header{"Content-Type": {batchType}}, several.text
 }
 
-// messageID returns the webhook-id, by which receivers drop repeats.
+// messageID returns the webhook-id, by which receivers drop duplicates.
 //
 // For a single event it is a hash of source and id. So two sources may use the same ids, and an event that is
 // accepted again after the dedup window keeps its webhook-id. For a batch of several it is the batch id,

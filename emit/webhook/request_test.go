@@ -55,7 +55,7 @@ func TestR05AnAttemptIsOneRequest(t *testing.T) {
 	for _, name := range []string{"Idempotency-Key", "x-idempotency-key"} {
 		for _, data := range [][]string{{"1"}, {""}, {large, large}} {
 			r := newReceiver(t)
-			r.answer = func(http.ResponseWriter, *http.Request) {
+			r.response = func(http.ResponseWriter, *http.Request) {
 				if len(r.all()) == 2 {
 					panic(http.ErrAbortHandler)
 				}
@@ -72,7 +72,7 @@ func TestR05AnAttemptIsOneRequest(t *testing.T) {
 func TestR17TheQueryOfAStoredURLIsEscaped(t *testing.T) {
 	r := newReceiver(t)
 	got := make(chan string, 1)
-	r.answer = func(_ http.ResponseWriter, req *http.Request) { got <- req.RequestURI }
+	r.response = func(_ http.ResponseWriter, req *http.Request) { got <- req.RequestURI }
 	res := newSink(t, r.URL+`/n?team=on call&q="ü"&sig=a%2Fb+c=&l[]=1`).Deliver(t.Context(), sinktest.Batch("c", "1"))
 	require.True(t, res.OK)
 	require.Equal(t, `/n?team=on%20call&q=%22%C3%BC%22&sig=a%2Fb+c=&l[]=1`, <-got)

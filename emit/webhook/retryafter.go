@@ -46,7 +46,7 @@ func parseSeconds(s string) (time.Duration, bool) {
 		}
 		n = n*10 + int64(s[i]-'0')
 		if n > most/10 {
-			n = most / 10 // leaves room for one more digit
+			n = most / 10 // leaves space for one more digit
 		}
 	}
 	return time.Duration(n) * time.Second, true

@@ -16,8 +16,8 @@ import (
 	"sync/atomic"
 )
 
-// Every connection through a proxy is a tunnel (CONNECT), also for http. So the proxy answers before anything of the
-// request is sent, and its answer can never pass for the destination's.
+// Every connection through a proxy is a tunnel (CONNECT), also for http. So the proxy responds before anything of the
+// request is sent, and its response can never pass for the destination's.
 
 // maxTargets bounds the addresses of one destination that a dial asks the proxy for.
 const maxTargets = 4
@@ -38,7 +38,7 @@ func (d dialer) tunnel(ctx context.Context, address string) (c net.Conn, err err
 	return c, err
 }
 
-// publicTargets resolves the host here. The proxy could get another answer for the name than the one that was checked.
+// publicTargets resolves the host here. The proxy could get another address for the name than the one that was checked.
 func (d dialer) publicTargets(ctx context.Context, address string) (targets []string, err error) {
 	host, port, _ := net.SplitHostPort(address) // net/http has joined them
 	ips, err := d.lookUp(ctx, "ip", host)
@@ -73,10 +73,10 @@ func (d dialer) connect(ctx context.Context, target string) (net.Conn, error) {
 	switch {
 	case !stop():
 		err = d.proxy.failed(fmt.Sprintf("did not open a tunnel within %s", d.Timeout), ctx.Err())
-	case err != nil: // its text may quote the proxy's answer
+	case err != nil: // its text may quote the proxy's response
 		err = d.proxy.failed("did not send a valid HTTP response", err)
 	case status/100 != 2:
-		err = d.proxy.failed("answered CONNECT with "+statusReason(status), nil)
+		err = d.proxy.failed("responded to CONNECT with "+statusReason(status), nil)
 	default:
 		return c, nil
 	}
@@ -84,7 +84,7 @@ func (d dialer) connect(ctx context.Context, target string) (net.Conn, error) {
 	return nil, err
 }
 
-// ask sends CONNECT and returns the status. It drops the rest of the answer, which could echo the credentials. It can
+// ask sends CONNECT and returns the status. It drops the rest of the response, which could echo the credentials. It can
 // lose no byte of the destination, because in HTTP and TLS the client speaks first.
 func (p *Proxy) ask(c net.Conn, target string) (status int, err error) {
 	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: target}, Host: target, Header: http.Header{"User-Agent": {"Penstock"}}}

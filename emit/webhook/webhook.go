@@ -16,12 +16,12 @@
 //   - In binary mode, the body is the event's data byte for byte. The signature covers exactly the bytes
 //     sent.
 //   - Redirects are never followed. With deny_private, only public addresses are dialled, also through a proxy.
-//   - A proxy's refusal is a transient failure without a status. It names the proxy, but not its credentials.
+//   - A proxy's rejection is a transient failure without a status. It names the proxy, but not its credentials.
 //   - A 2xx status is a success, even if reading the response body fails.
 //   - A failure reason never contains the URL, a secret or text from the response. The kept part of the response
 //     has no secret of the emitter.
 //   - Each attempt uses at most one connection. It reads up to 64 KiB of the response and keeps 1 KiB.
-//   - Bytes behind an answer are dropped, and fail no later attempt.
+//   - Bytes behind a response are dropped, and fail no later attempt.
 //   - Host names are resolved again at least once a minute, and after repeated failures.
 //
 // The package does not retry, and reads no proxy settings from the environment.
@@ -79,7 +79,7 @@ type Sink struct {
 
 const (
 	drainedBytes   = 64 << 10
-	drainTime      = time.Second // for the body of an answer whose status is known
+	drainTime      = time.Second // for the body of a response whose status is known
 	defaultTimeout = 15 * time.Second
 )
 
@@ -183,18 +183,18 @@ func statusReason(status int) string {
 // networkReason describes a failed request. Viewers can read the reason but must not see payloads. So only
 // known kinds of errors keep their text: net/http quotes malformed responses, which may echo the request.
 func (s *Sink) networkReason(ctx context.Context, err error) string {
-	if refused, ok := errors.AsType[*proxyError](err); ok {
-		return refused.Error()
+	if rejected, ok := errors.AsType[*proxyError](err); ok {
+		return rejected.Error()
 	}
 	if errors.Is(context.Cause(ctx), errTimeout) {
-		return fmt.Sprintf("no answer within %s", s.timeout)
+		return fmt.Sprintf("no response within %s", s.timeout)
 	}
 	var network *net.OpError
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx).Error()
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return "connection closed before an answer"
+		return "connection closed before a response"
 	case errors.As(err, &network):
 		return network.Error()
 	case errors.As(err, new(x509.UnknownAuthorityError)):

@@ -37,12 +37,12 @@ const (
 	secretTwo = "whsec_C2FVsBQIhrscChlQIMV+b5sSYspob7oD"
 )
 
-// receiver records requests and answers as configured.
+// receiver records requests and responds as configured.
 type receiver struct {
 	*httptest.Server
-	mu     sync.Mutex
-	got    []request
-	answer http.HandlerFunc
+	mu       sync.Mutex
+	got      []request
+	response http.HandlerFunc
 }
 
 type request struct {
@@ -56,10 +56,10 @@ func newReceiver(t *testing.T) *receiver {
 		body, _ := io.ReadAll(req.Body)
 		r.mu.Lock()
 		r.got = append(r.got, request{req.Header, body})
-		answer := r.answer
+		response := r.response
 		r.mu.Unlock()
-		if answer != nil {
-			answer(w, req)
+		if response != nil {
+			response(w, req)
 		}
 	}))
 	return r
@@ -103,7 +103,7 @@ func TestSinkContract(t *testing.T) {
 	})
 }
 
-func TestOneEventIsBinaryModeWithItsDataByteForByte(t *testing.T) { // B03
+func TestOneEventIsBinaryModeWithItsDataByteForByte(t *testing.T) {
 	r := newReceiver(t)
 	s := newSink(t, r.URL)
 	for _, data := range append([]string{"\x00\xff not text"}, sinktest.Awkward...) {
@@ -190,7 +190,7 @@ func TestStatusesBecomeClasses(t *testing.T) {
 		413: delivery.ClassPermanent, 418: delivery.ClassTransient, 425: delivery.ClassTransient, 429: delivery.ClassTransient, 500: delivery.ClassTransient, 503: delivery.ClassTransient,
 		599: delivery.ClassTransient, 300: delivery.ClassPermanent, 304: delivery.ClassPermanent,
 	} {
-		r.answer = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+		r.response = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.False(t, res.OK, "%d", status)
 		require.Equal(t, want, res.Class, "%d", status)
@@ -198,7 +198,7 @@ func TestStatusesBecomeClasses(t *testing.T) {
 		require.Contains(t, res.Reason, fmt.Sprint(status))
 	}
 	for _, status := range []int{200, 201, 202, 204, 206} {
-		r.answer = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+		r.response = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 		require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).OK, "%d", status)
 	}
 }
@@ -207,7 +207,7 @@ func TestS03RedirectsAreNotFollowed(t *testing.T) {
 	other, r := newReceiver(t), newReceiver(t)
 	s := newSink(t, r.URL, secrets(secretOne), func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer x"} })
 	for _, status := range []int{301, 302, 303, 307, 308} {
-		r.answer = func(w http.ResponseWriter, req *http.Request) { http.Redirect(w, req, other.URL, status) }
+		r.response = func(w http.ResponseWriter, req *http.Request) { http.Redirect(w, req, other.URL, status) }
 		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.False(t, res.OK)
 		require.Equal(t, delivery.ClassPermanent, res.Class)
@@ -247,9 +247,9 @@ func TestB14RetryAfterForms(t *testing.T) {
 	require.Zero(t, parseRetryAfter(http.Header{}, now))
 }
 
-func TestRetryAfterOfAnAnswerIsReported(t *testing.T) {
+func TestRetryAfterOfAResponseIsReported(t *testing.T) {
 	r := newReceiver(t)
-	r.answer = func(w http.ResponseWriter, _ *http.Request) {
+	r.response = func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", time.Now().Add(7*time.Second).UTC().Format(http.TimeFormat))
 		w.WriteHeader(429)
 	}
@@ -271,7 +271,7 @@ func TestB20NetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 		"closed port":       {"http://" + closed.Addr().String(), "refused"},
 		"unknown host":      {"http://no-such-host.invalid/", "no-such-host.invalid"},
 		"reset":             {resets, ""},
-		"hangs":             {silent, "no answer within 200ms"},
+		"hangs":             {silent, "no response within 200ms"},
 		"no HTTP":           {garbage, ""},
 		"wrong certificate": {wrongCertificate.URL, "certificate"},
 	} {
@@ -289,7 +289,7 @@ func TestB20NetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 	}
 }
 
-// serveRaw answers each connection with do, after the request's first bytes, and closes it.
+// serveRaw responds to each connection with do, after the request's first bytes, and closes it.
 func serveRaw(t *testing.T, do func(net.Conn)) (url string) {
 	return "http://" + serveConnections(t, func(c net.Conn) {
 		_, _ = c.Read(make([]byte, 64<<10))
@@ -317,10 +317,10 @@ func TestStatusDecidesRegardlessOfTheResponseBody(t *testing.T) {
 	}
 }
 
-func TestAnswerIsReadWithABound(t *testing.T) {
+func TestResponseIsReadWithABound(t *testing.T) {
 	r := newReceiver(t)
 	wrote := make(chan int64, 1)
-	r.answer = func(w http.ResponseWriter, _ *http.Request) {
+	r.response = func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(500)
 		n, _ := io.Copy(w, io.LimitReader(zeros{}, 64<<20))
 		wrote <- n
@@ -383,7 +383,7 @@ func TestSecretsAreReferencesResolvedAtEachAttempt(t *testing.T) {
 	t.Setenv("PENSTOCK_TEST_TOKEN", "tok")
 	c := sinktest.Batch("c", "1")
 	res := s.Deliver(t.Context(), c)
-	require.Equal(t, delivery.ClassAuth, res.Class, "a missing secret is treated like a refused one")
+	require.Equal(t, delivery.ClassAuth, res.Class, "a missing secret is treated like a rejected one")
 	require.Contains(t, res.Reason, file)
 	require.Empty(t, r.all(), "nothing is sent unsigned")
 	for _, secret := range []string{secretOne, secretTwo} { // rotation
@@ -429,7 +429,7 @@ func TestHeaderThatCannotBeSentIsPoison(t *testing.T) {
 	require.Empty(t, r.all())
 }
 
-func TestBadConfigurationIsRefused(t *testing.T) {
+func TestBadConfigurationIsRejected(t *testing.T) {
 	for _, cfg := range []Config{
 		{}, {Webhook: spec.Webhook{URL: "/path"}}, {Webhook: spec.Webhook{URL: "ftp://x/"}}, {Webhook: spec.Webhook{URL: "http://\x00"}},
 		{Webhook: spec.Webhook{URL: "http://x/", Secrets: []string{"a", "b", "c"}}},

@@ -74,8 +74,8 @@ func (a jobAPI) obstacle(ctx context.Context, j *fsm.Job) string {
 	e, _ := a.deps.Machine.Emitter(j.TargetRef())
 	switch w, err := a.deps.DeadLetters.Inspect(ctx, e.Owner, j.TargetRef(), 0, 0); {
 	case err != nil:
-	case w.ReplaysHeld > 0:
-		return fmt.Sprintf("waiting for another %s, because the destination has rate-limited a replay", w.ReplaysHeld.Round(100*time.Millisecond))
+	case w.ReplaysThrottled > 0:
+		return fmt.Sprintf("waiting for another %s, because the destination has rate-limited a replay", w.ReplaysThrottled.Round(100*time.Millisecond))
 	case w.BreakerOpen:
 		return "waiting, because the destination is failing; only probes are sent"
 	}

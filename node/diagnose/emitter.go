@@ -128,8 +128,8 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterPaused, "an operator has paused it", since
 	case owner != "" && v.reports[owner] == nil:
 		return apitype.EmitterUnknown, "its owner " + owner + " does not answer", since
-	case s.Held != "":
-		return apitype.EmitterHeld, s.Held, since
+	case s.Blocked != "":
+		return apitype.EmitterHeld, s.Blocked, since
 	case owner == "" && v.waited(e) > startsWithin:
 		return apitype.EmitterHeld, "no node is fit to run it", since
 	case !e.runs && e.Ledger.Pending > 0:
@@ -142,7 +142,7 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterParked, words.Count(e.ParkedKeys, "order key") + " parked", since
 	case failing && (s.Limited > 0 || s.Pace > 0) && s.LastFailure.Status < 500:
 		return apitype.EmitterSlowed, "the destination limits the rate", since
-	case failing && (s.Retrying > 0 || s.OutOfRoom || failedLately && e.loses()), failedLately && e.Ledger.Dead+e.Ledger.Poison > 0:
+	case failing && (s.Retrying > 0 || s.OutOfCapacity || failedLately && e.loses()), failedLately && e.Ledger.Dead+e.Ledger.Poison > 0:
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
 	}
 	return apitype.EmitterOK, "", since

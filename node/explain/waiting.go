@@ -71,13 +71,13 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 		d.WaitsFor = b
 		d.Next = fmt.Sprintf("it waits for event %q (%s), because of order %s", b.EventID, b.Position, em.Order)
 	}
-	if w.KeyHeld > 0 {
-		d.Next += fmt.Sprintf("; the destination has rate-limited its key for another %s", w.KeyHeld.Round(100*time.Millisecond))
+	if w.KeyThrottled > 0 {
+		d.Next += fmt.Sprintf("; the destination has rate-limited its key for another %s", w.KeyThrottled.Round(100*time.Millisecond))
 	}
 	switch {
-	case w.Held != "":
-		d.Next += "; but the emitter is held, because it cannot write dead letters: " + w.Held
-	case w.OutOfRoom:
+	case w.Blocked != "":
+		d.Next += "; but the emitter is held, because it cannot write dead letters: " + w.Blocked
+	case w.OutOfCapacity:
 		d.Next += "; too many failing events wait, so the emitter reads no later ones"
 	case w.BreakerOpen:
 		d.Next += "; the circuit breaker is open, so only probes are sent"

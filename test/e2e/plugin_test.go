@@ -46,7 +46,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 	g, journal := startWithTestPlugin(t), filepath.Join(t.TempDir(), "journal")
 	p, c := g.nodes[0], g.client()
 	for plugin, reason := range map[string]string{
-		"name: test": "does not recognise repeats",
+		"name: test": "does not recognise duplicates",
 		"name: test, config: {exactness: 3, windowms: 120000}": "for only 2m",
 		"name: test, config: {typo: 1}":                        `unknown field "typo"`,
 	} {

@@ -207,7 +207,7 @@ func TestQ28AReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing
 		return fmt.Sprint(result.OK, " ", result.Detail)
 	}
 
-	require.Regexp(t, `^false nothing was sent: the proxy 127.0.0.1:\d+ answered CONNECT with 40[17]`, try(start(password+"x", "")))
+	require.Regexp(t, `^false nothing was sent: the proxy 127.0.0.1:\d+ responded to CONNECT with 40[17]`, try(start(password+"x", "")))
 	require.Regexp(t, `^false .*deny_private`, try(start(password, "  deny_private: true\n")))
 	require.Empty(t, arrived)
 

@@ -42,7 +42,7 @@ func Batch(id string, data ...string) *sink.Batch {
 // received so far, in order. It is nil for a sink that keeps nothing.
 func Run(t *testing.T, s sink.Sink, received func() []string) {
 	t.Helper()
-	t.Run("RepeatsSendTheSameBytes", func(t *testing.T) {
+	t.Run("RetriesSendTheSameBytes", func(t *testing.T) {
 		if received == nil {
 			return
 		}

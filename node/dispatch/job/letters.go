@@ -86,8 +86,8 @@ func (r *letterReader) pass(ctx context.Context, d *fsm.DeadLetter, it item) (bo
 	switch choice, err := r.gate.Letter(ctx, d, it.Event, it.Invalid); {
 	case err != nil:
 		return false, err
-	case choice.Refusal != "":
-		r.cutter.refuse(it, choice.Refusal)
+	case choice.Rejection != "":
+		r.cutter.refuse(it, choice.Rejection)
 	case choice.Filtered:
 		r.cutter.open.filtered = append(r.cutter.open.filtered, d.Seq)
 		r.cutter.open.results.Skipped++

@@ -69,8 +69,8 @@ type Deps struct {
 
 // Runners runs one emit.Run for each emitter this node owns.
 type Runners struct {
-	deps Deps
-	room *emit.Room
+	deps     Deps
+	capacity *emit.Capacity
 	// The active runners, and each emitter's last cancelled runner. Owned by the goroutine of Run.
 	running  map[ownership]*runner
 	stopping map[delivery.EmitterRef]*runner
@@ -124,7 +124,8 @@ func New(deps Deps) *Runners {
 		deps: deps, running: make(map[ownership]*runner), stopping: make(map[delivery.EmitterRef]*runner), ended: make(chan struct{}, 1),
 		hurry: make(chan struct{}), atRest: make(chan struct{}), handovers: handovers{begun: map[ownership]bool{}}, newSink: emit.NewSink,
 	}
-	r.room, r.run = emit.NewRoom(emit.RoomSize), r.runOnce
+	r.capacity = emit.NewCapacity(emit.NodeCapacity)
+	r.run = r.runOnce
 	return r
 }
 
@@ -336,7 +337,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Target:      emit.NewTarget(cfg, sink, r.deps.Lease, r.deps.Metrics),
 		Queue:       queueDeps{&r.deps, info},
 		Control:     emit.NewControl(),
-		Room:        r.room,
+		Capacity:    r.capacity,
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}

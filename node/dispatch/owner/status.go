@@ -50,13 +50,13 @@ func (r *Runners) Statuses(ctx context.Context) map[delivery.EmitterRef]emit.Sta
 	for ref, c := range r.controls.all() {
 		switch {
 		case c.failed != nil:
-			all[ref] = emit.Status{Held: "it cannot run: " + c.failed.Error()}
+			all[ref] = emit.Status{Blocked: "it cannot run: " + c.failed.Error()}
 		case c.run != nil:
 			if s, err := c.run.Status(ctx); err == nil {
 				all[ref] = s
 			}
 		case time.Since(c.catchingUp) > slowStart:
-			all[ref] = emit.Status{Held: "it cannot start, because its node does not catch up with the log"}
+			all[ref] = emit.Status{Blocked: "it cannot start, because its node does not catch up with the log"}
 		}
 	}
 	return all

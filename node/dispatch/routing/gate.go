@@ -43,11 +43,11 @@ func (g *Gate) Letter(ctx context.Context, d *fsm.DeadLetter, e event.Event, inv
 	case err != nil || result.Verdict == filter.Match:
 		return emit.Choice{}, err
 	case result.Verdict == filter.Failed:
-		return emit.Choice{Refusal: delivery.FilterFailed + result.Reason + overrideHint}, nil
+		return emit.Choice{Rejection: delivery.FilterFailed + result.Reason + overrideHint}, nil
 	case !own:
-		return emit.Choice{Refusal: "the receiving emitter does not select the event" + overrideHint}, nil
+		return emit.Choice{Rejection: "the receiving emitter does not select the event" + overrideHint}, nil
 	case g.machine.Feature() < fsm.LevelSelection:
-		return emit.Choice{Refusal: "the emitter does not select the event, and closing it as filtered needs feature level 5" + overrideHint}, nil
+		return emit.Choice{Rejection: "the emitter does not select the event, and closing it as filtered needs feature level 5" + overrideHint}, nil
 	}
 	return emit.Choice{Filtered: true}, nil
 }

@@ -48,7 +48,7 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 			switch {
 			case choice.Filtered:
 				return closed
-			case choice.Refusal != "":
+			case choice.Rejection != "":
 				return refused
 			}
 			return sent

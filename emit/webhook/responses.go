@@ -9,14 +9,14 @@ import (
 	"strconv"
 )
 
-// answerReader passes the answers on a connection to net/http, and drops the bytes between them (R04).
+// responseReader passes the responses on a connection to net/http, and drops the bytes between them.
 //
 // Some servers send a body behind a 204, or more than their Content-Length. On a kept connection net/http takes
-// these bytes for the next answer. That request then fails, although the destination has accepted it.
+// these bytes for the next response. That request then fails, although the destination has accepted it.
 //
-// The reader only finds the end of each answer (RFC 9112, section 6.3). net/http still checks it, and closes the
+// The reader only finds the end of each response (RFC 9112, section 6.3). net/http still checks it, and closes the
 // connection if it is malformed.
-type answerReader struct {
+type responseReader struct {
 	in *bufio.Reader
 
 	line    []byte // read, and not yet passed on
@@ -24,7 +24,7 @@ type answerReader struct {
 	body    int64  // bytes to pass on behind the line
 	next    part   // what follows them
 
-	// of the current answer
+	// of the current response
 	bodyless, chunked bool
 	length            int64
 }
@@ -40,11 +40,11 @@ const (
 	strayBytes
 )
 
-var errStrayBytes = errors.New("too many bytes behind an answer")
+var errStrayBytes = errors.New("too many bytes behind a response")
 
-func newAnswerReader(r io.Reader) *answerReader { return &answerReader{in: bufio.NewReader(r)} }
+func newResponseReader(r io.Reader) *responseReader { return &responseReader{in: bufio.NewReader(r)} }
 
-func (a *answerReader) Read(p []byte) (int, error) {
+func (a *responseReader) Read(p []byte) (int, error) {
 	if len(a.line) == 0 && a.body == 0 {
 		if err := a.readLine(); err != nil {
 			return 0, err
@@ -60,7 +60,7 @@ func (a *answerReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (a *answerReader) readLine() error {
+func (a *responseReader) readLine() error {
 	if a.next == strayBytes && !a.midLine {
 		if err := a.skipToStatus(); err != nil {
 			return err
@@ -79,7 +79,7 @@ func (a *answerReader) readLine() error {
 	return nil
 }
 
-func (a *answerReader) skipToStatus() error {
+func (a *responseReader) skipToStatus() error {
 	for range drainedBytes {
 		start, err := a.in.Peek(len("HTTP/1.1 "))
 		if err != nil {
@@ -94,7 +94,7 @@ func (a *answerReader) skipToStatus() error {
 }
 
 // advance decides what follows the line.
-func (a *answerReader) advance(line []byte) {
+func (a *responseReader) advance(line []byte) {
 	switch {
 	case a.next == statusLine:
 		_, status, _ := bytes.Cut(line, []byte(" "))
@@ -121,7 +121,7 @@ func (a *answerReader) advance(line []byte) {
 	}
 }
 
-func (a *answerReader) noteHeader(line []byte) {
+func (a *responseReader) noteHeader(line []byte) {
 	switch name, value, _ := bytes.Cut(line, []byte(":")); {
 	case bytes.EqualFold(name, []byte("content-length")):
 		a.length = number(value, 10)

@@ -29,7 +29,7 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-var wholeAnswers = []string{
+var wholeResponses = []string{
 	"HTTP/1.1 204 No Content\r\n\r\n",
 	"HTTP/1.1 204 No Content\r\nContent-Length: 5\r\n\r\n",
 	"HTTP/1.1 204 No Content\r\nTransfer-Encoding: chunked\r\n\r\n",
@@ -39,26 +39,26 @@ var wholeAnswers = []string{
 	"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nA;x=y\r\n\r\n0\r\n\r\nabc\r\n0\r\nTrailer: 1\r\n\r\n",
 }
 
-func TestAnswersPassUnchangedAndBytesBetweenThemDoNot(t *testing.T) {
+func TestResponsesPassUnchangedAndBytesBetweenThemDoNot(t *testing.T) {
 	for _, stray := range []string{"", "\r\n", `{"ok":true}`, "HTTP/2 HTTP/1.", strings.Repeat("x", 10_000)} {
-		sent, want := strings.Join(wholeAnswers, stray)+stray, strings.Join(wholeAnswers, "")
+		sent, want := strings.Join(wholeResponses, stray)+stray, strings.Join(wholeResponses, "")
 		for _, in := range []io.Reader{strings.NewReader(sent), iotest.OneByteReader(strings.NewReader(sent))} {
-			got, err := io.ReadAll(newAnswerReader(in))
+			got, err := io.ReadAll(newResponseReader(in))
 			require.NoError(t, err)
 			require.Equal(t, want, string(got))
 		}
 	}
-	_, err := io.ReadAll(newAnswerReader(strings.NewReader(wholeAnswers[0] + strings.Repeat("x", 2*drainedBytes))))
+	_, err := io.ReadAll(newResponseReader(strings.NewReader(wholeResponses[0] + strings.Repeat("x", 2*drainedBytes))))
 	require.ErrorIs(t, err, errStrayBytes)
 }
 
-// The reader never changes the status of a connection's first answer.
-func FuzzAnswerReader(f *testing.F) {
-	for _, answer := range wholeAnswers {
-		f.Add([]byte(answer))
+// The reader never changes the status of a connection's first response.
+func FuzzResponseReader(f *testing.F) {
+	for _, response := range wholeResponses {
+		f.Add([]byte(response))
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		got, _ := io.ReadAll(newAnswerReader(bytes.NewReader(sent)))
+		got, _ := io.ReadAll(newResponseReader(bytes.NewReader(sent)))
 		want, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(sent)), nil)
 		if err != nil {
 			return
@@ -89,14 +89,14 @@ func serveConnections(t *testing.T, serve func(net.Conn)) string {
 }
 
 func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
-	for _, answer := range wholeAnswers {
+	for _, response := range wholeResponses {
 		var requests atomic.Int64
 		address := serveConnections(t, func(c net.Conn) {
 			in, late := bufio.NewReader(c), ""
 			for req, err := http.ReadRequest(in); err == nil; req, err = http.ReadRequest(in) {
 				_, _ = io.Copy(io.Discard, req.Body)
 				requests.Add(1)
-				_, _ = io.WriteString(c, late+answer)
+				_, _ = io.WriteString(c, late+response)
 				late = "a body that crosses the next request"
 			}
 		})
@@ -104,7 +104,7 @@ func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
 		require.NoError(t, err)
 		for range 50 {
 			res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
-			require.True(t, res.OK, "%q: %s", answer, res.Reason)
+			require.True(t, res.OK, "%q: %s", response, res.Reason)
 		}
 		require.NoError(t, s.Close())
 		require.EqualValues(t, 50, requests.Load())

@@ -25,31 +25,33 @@ func TestARunGoesBeyondItsLimitOnlyIfHalfOfItsBatchesFailAndNoneIsReady(t *testi
 		r := newHarness(t).idleRunner(config())
 		r.push().schedule = *chooserOf(c.ready, c.due).schedule
 		r.cfg.MaxWaiting, r.waiting, r.behindStuck, r.push().schedule.notDue = 12, c.waiting, c.behind, make(retryHeap, c.later)
-		require.Equal(t, c.want, r.hasRoom(), name)
+		require.Equal(t, c.want, r.hasCapacity(), name)
 	}
 }
 
-func TestARunBorrowsAsItGrowsAndKeepsOneSpareStepAsItShrinks(t *testing.T) {
+func TestARunReservesAsItGrowsAndKeepsOneSpareStepAsItShrinks(t *testing.T) {
 	r := newHarness(t).idleRunner(config())
-	r.deps.Room = NewRoom(16 * roomStep)
+	r.deps.Capacity = NewCapacity(16 * capacityStep)
 	r.delays.heap = slices.Repeat(append(r.delays.heap, r.delays.oldest), delaysPerBatch) // as large as one batch
-	for _, failing := range []int{0, RoomSize} {
-		for r.behindStuck = failing; r.hasRoom(); r.waiting++ {
-			require.Less(t, r.waiting, RoomSize)
+	for _, failing := range []int{0, NodeCapacity} {
+		for r.behindStuck = failing; r.hasCapacity(); r.waiting++ {
+			require.Less(t, r.waiting, NodeCapacity)
 		}
-		require.Equal(t, ownRoom+r.deps.Room.lent, r.waiting+1)
-		require.Equal(t, failing > 0, r.loan.refused, "only failing events make it report a lack of room")
+		require.Equal(t, ownCapacity+r.deps.Capacity.reserved, r.waiting+1)
+		require.Equal(t, failing > 0, r.reservation.denied, "only failing events make it report a lack of capacity")
 	}
-	most := r.loan.size
-	for freed := 0; r.waiting > 0; freed, r.waiting = freed+roomStep/4, r.waiting-roomStep/4 {
-		r.returnRoom()
-		want := max(0, most-max(0, freed/roomStep-1)*roomStep)
-		require.Equal(t, []any{want, want, freed < roomStep/2}, []any{r.loan.size, r.deps.Room.lent, r.loan.refused}, freed)
+	most := r.reservation.size
+	for freed := 0; r.waiting > 0; freed, r.waiting = freed+capacityStep/4, r.waiting-capacityStep/4 {
+		r.releaseCapacity()
+		want := max(0, most-max(0, freed/capacityStep-1)*capacityStep)
+		require.Equal(t, []any{want, want, freed < capacityStep/2}, []any{r.reservation.size, r.deps.Capacity.reserved, r.reservation.denied}, freed)
 	}
 }
 
-func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenRoomIsShort(t *testing.T) {
-	shortRoom := func(r *runner, waiting int) { r.cfg.MaxWaiting, r.waiting, r.deps.Room = RoomSize, waiting, NewRoom(0) }
+func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenCapacityIsShort(t *testing.T) {
+	shortCapacity := func(r *runner, waiting int) {
+		r.cfg.MaxWaiting, r.waiting, r.deps.Capacity = NodeCapacity, waiting, NewCapacity(0)
+	}
 	otherKeys := func(r *runner, n uint64) {
 		for key := range n {
 			r.spill.byKey[100+key] = new(fifo[uint64])
@@ -60,18 +62,18 @@ func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenRoomIsShort(t *test
 		change func(*runner, *Batch)
 		want   bool
 	}{
-		"half of its limit":       {func(*runner, *Batch) {}, true},
-		"less":                    {func(r *runner, _ *Batch) { r.waiting-- }, false},
-		"less, beside a spill":    {func(r *runner, _ *Batch) { r.waiting--; otherKeys(r, 1) }, false},
-		"a full node":             {func(r *runner, _ *Batch) { shortRoom(r, ownRoom/2) }, true},
-		"small on a full node":    {func(r *runner, _ *Batch) { shortRoom(r, ownRoom/2-1) }, false},
-		"a short lane":            {func(r *runner, _ *Batch) { r.lanes.byKey[7] = r.lanes.byKey[7][:spillLane-1] }, false},
-		"a slow key":              {func(r *runner, _ *Batch) { r.admitted.front().attempts = 0 }, false},
-		"a slow key of a queue":   {func(r *runner, _ *Batch) { r.admitted.front().attempts, r.mode = 0, newPull(r) }, true},
-		"several events":          {func(_ *runner, b *Batch) { b.Last++ }, false},
-		"too many keys":           {func(r *runner, _ *Batch) { otherKeys(r, spillKeys) }, false},
-		"too many batches":        {func(r *runner, _ *Batch) { r.spill.count = spillBatches }, false},
-		"without order or a hold": {func(r *runner, _ *Batch) { r.cfg.Order = spec.OrderNone }, false},
+		"half of its limit":                {func(*runner, *Batch) {}, true},
+		"less":                             {func(r *runner, _ *Batch) { r.waiting-- }, false},
+		"less, beside a spill":             {func(r *runner, _ *Batch) { r.waiting--; otherKeys(r, 1) }, false},
+		"a full node":                      {func(r *runner, _ *Batch) { shortCapacity(r, ownCapacity/2) }, true},
+		"small on a full node":             {func(r *runner, _ *Batch) { shortCapacity(r, ownCapacity/2-1) }, false},
+		"a short lane":                     {func(r *runner, _ *Batch) { r.lanes.byKey[7] = r.lanes.byKey[7][:spillLane-1] }, false},
+		"a slow key":                       {func(r *runner, _ *Batch) { r.admitted.front().attempts = 0 }, false},
+		"a slow key of a queue":            {func(r *runner, _ *Batch) { r.admitted.front().attempts, r.mode = 0, newPull(r) }, true},
+		"several events":                   {func(_ *runner, b *Batch) { b.Last++ }, false},
+		"too many keys":                    {func(r *runner, _ *Batch) { otherKeys(r, spillKeys) }, false},
+		"too many batches":                 {func(r *runner, _ *Batch) { r.spill.count = spillBatches }, false},
+		"without order or a throttled key": {func(r *runner, _ *Batch) { r.cfg.Order = spec.OrderNone }, false},
 	} {
 		w, cfg := newHarness(t), config()
 		cfg.Order, cfg.MaxWaiting = spec.OrderKey, 2*spillLane
@@ -110,7 +112,7 @@ func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		r := w.idleRunner(config())
-		w.source = func() error { return errRefused }
+		w.source = func() error { return errRejected }
 		r.spill.count, r.spill.byKey = 3, map[uint64]*fifo[uint64]{7: {items: []uint64{1, 3}}, 8: {items: []uint64{2}}}
 		r.refill(time.Now())
 		synctest.Wait()
@@ -122,21 +124,21 @@ func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T
 	})
 }
 
-func TestARunningEmitterReturnsRoomThatItNoLongerNeeds(t *testing.T) {
+func TestARunningEmitterReleasesCapacityThatItNoLongerNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.control, w.room = NewControl(), NewRoom(RoomSize)
+		w.control, w.capacity = NewControl(), NewCapacity(NodeCapacity)
 		defer noError(t, w.start(config()))
-		require.True(t, w.room.lend("ch", false))
-		w.look(func(r *runner) { r.loan.size = roomStep })
+		require.True(t, w.capacity.reserve("ch", false))
+		w.look(func(r *runner) { r.reservation.size = capacityStep })
 		w.statusAt(time.Second)
-		require.Zero(t, w.room.lentNow())
+		require.Zero(t, w.capacity.reservedNow())
 	})
 }
 
-// lentNow is for tests in which a Run uses the room meanwhile.
-func (m *Room) lentNow() int {
+// reservedNow is for tests in which a Run uses the capacity meanwhile.
+func (m *Capacity) reservedNow() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.lent
+	return m.reserved
 }
