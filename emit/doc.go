@@ -2,11 +2,21 @@
 // events delivered together. The package handles ordering, retries, dead letters and replay.
 // Package emit/sink defines the interface to a destination, and package emit/target makes every attempt.
 //
+// # The parts of a Run
+//
+// [Run] has one loop, the runner. It reads batches, keeps their order, writes dead letters and commits outcomes. It leaves
+// the attempts to one of two modes: push sends batches to a sink, and pull leases them to the workers of a queue.
+//
+//	Source ─> reader ─> lanes ─┬─> push ─> chooser ─> target ─> sink ─┬─> delivered or failed ────> outbox ─> Proposer
+//	            │ ^            └─> pull <─ receive, settle <─ worker ─┤                               ^
+//	            v │                                                   └─> given up ─> letterWriter ───┘
+//	       delays, spill
+//
 // # From a failed webhook to its replay
 //
 //  1. [Run] reads a batch from its [Source] (reader.go). The batch waits for earlier events with the
-//     same key and for a free slot (schedule.go), and then for a permit of the [target.Target]. If the sink asks for
-//     that, it takes other waiting batches along (join.go).
+//     same key (lanes.go), and then for its turn, a free slot and a permit of the [target.Target] (chooser.go). If the
+//     sink asks for that, it takes other waiting batches along (join.go).
 //  2. The target makes one attempt through the sink (attempt.go). After a transient failure, [Next]
 //     schedules a retry (retry.go).
 //  3. After a permanent failure, or when the retry budget is spent, Run gives up (letterwriter.go). It fsyncs one
@@ -18,10 +28,66 @@
 //  6. A [Replay] sends the event with its original ids (replay.go), as it does for a job. The Replayer commits the
 //     outcome, and finally updates the volume (replaygroup.go).
 //
-// # Queues
+// # From a receive to its acknowledgement
 //
-// An emitter of the kind queue replaces step 2: workers call [Control.Receive] and [Control.Settle]. mode.go has the
-// seam, and pull.go the story.
+//  1. Run reads the event as above. If it has a delay, it waits for that (delays.go). It is ready once the earlier events
+//     with its key are done (pull.go).
+//  2. A worker calls [Control.Receive] (queue.go). Run commits a lease, and only then responds (pullserve.go).
+//  3. The worker calls [Control.Settle]. Run commits the event as delivered, and only then responds.
+//  4. If the lease ends first, the event is ready again. Once its attempts are used up, it moves to another queue, is
+//     parked, or becomes a dead letter as above (pullspent.go).
+//
+// # Files
+//
+// The runner, which both modes share:
+//
+//	run.go, stop.go      the loop and its shutdown
+//	config.go, types.go  the settings of a Run, and the interfaces that it needs
+//	mode.go              what the runner asks of push and pull
+//	batch.go             a tracked batch and its phases
+//	reader.go, admit.go  reading ahead, and tracking a batch until it is resolved
+//	lanes.go             the order of events
+//	delays.go, spill.go  events that are set aside: until their time, or until their key moves
+//	memory.go            the limit on the bytes of payloads and histories
+//	capacity.go          the limit on tracked batches, which the Runs of a node share
+//	slots.go             the limit on concurrent attempts
+//	outcomes.go          turning results into outcomes
+//	outbox.go            collecting outcomes, and committing them
+//	letterwriter.go      writing dead letters to the volume
+//	stuck.go, status.go  Control: how operators inspect a Run, and retry what blocks a key
+//	metrics.go, latencies.go, fifo.go
+//
+// Push:
+//
+//	push.go              its fields, and its side of mode.go
+//	chooser.go           which batch goes next, with the list of all rules
+//	schedule.go          the batches that wait for the chooser
+//	search.go            finding events that succeed behind a burst of failing ones
+//	throttledkeys.go     the keys that the destination has rate-limited
+//	attempt.go           one attempt and its consequences
+//	retry.go             the time of the next attempt and its reason, also for explain
+//	join.go, partial.go  one attempt at several batches; one with a different result for each event
+//	giveup.go            giving up old events in a backlog or an outage
+//	urgent.go            the retries that operators ask for
+//	pushstatus.go, failurelog.go
+//
+// Pull:
+//
+//	queue.go             the calls of workers
+//	pull.go              its fields, the states of a message, and its side of mode.go
+//	pullserve.go         leases and acknowledgements
+//	pullspent.go         events whose attempts are used up
+//	pullstatus.go
+//
+// Replay:
+//
+//	replay.go, replayorder.go, replayslots.go     the waits, attempts and order of every replay
+//	replayrules.go                                the differences between replays, and their budget
+//	replayids.go, rescan.go                       two suppliers of dead letters: an operator's ids, and the schedule
+//	replayer.go, replaygroup.go, replaychoice.go  their claims, filters and outcomes
+//	letterstore.go, replaystatus.go               what a Replayer needs from the state, and its result for each id
+//
+// newsink.go opens a sink of one of the kinds in webhook/, file/, stdout/ and pluginsink/. trial.go tests a destination.
 //
 // # Guarantees
 //
@@ -38,5 +104,5 @@
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
 // The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. DESIGN.md in
-// this directory explains the decisions.
+// this directory has the decisions and their costs.
 package emit
