@@ -396,7 +396,6 @@ func TestVoterIDIsKeptFromOlderVersions(t *testing.T) {
 	t.Parallel()
 	r, err := newTestNode(t, "n1").openReplica(vfs.OS)
 	require.NoError(t, err)
-	require.ErrorIs(t, r.Dir.Sealed("identity", "PSid", 1).Load(&replica.Identity{}), datadir.ErrTooNew)
 
 	leader := &leaderTerm{base: &base{cfg: Config{NodeID: "n1"}, replica: r}}
 	conf, _ := r.Peers.Configuration()

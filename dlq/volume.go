@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/internal/chaos"
+	"penstock/internal/formats"
 	"penstock/internal/mutant"
 	"penstock/internal/vfs"
 	"penstock/internal/waitlock"
@@ -166,7 +167,7 @@ func (v *Volume) checkDirectory() error {
 
 // mayComeBack reports whether err is a disk fault on an existing volume, not a configuration error.
 func (v *Volume) mayComeBack(err error) bool {
-	for _, never := range []error{vfs.ErrLocked, ErrForeign, ErrTooNew, fs.ErrPermission} {
+	for _, never := range []error{vfs.ErrLocked, ErrForeign, ErrTooNew, formats.ErrTooOld, fs.ErrPermission} {
 		if errors.Is(err, never) {
 			return false
 		}
@@ -217,15 +218,33 @@ func (v *Volume) path(name string) string { return filepath.Join(v.dir, name) }
 
 // identity is the content of the file VOLUME.
 type identity struct {
-	Format int    `json:"format"`
+	Format uint32 `json:"format"`
 	Node   string `json:"node"`
+}
+
+func (id identity) checkVersion(dir string) error {
+	if id.Format > formats.Version {
+		return fmt.Errorf("%w: %s has format %d", ErrTooNew, dir, id.Format)
+	}
+	return formats.RejectOld("the dead-letter directory "+dir, id.Format)
+}
+
+// CheckVersion returns ErrTooNew or formats.ErrTooOld if another version wrote the volume in dir. It only reads, and
+// needs no lock. All other faults are left to Open.
+func CheckVersion(fsys vfs.FS, dir string) error {
+	var id identity
+	b, err := vfs.ReadFile(fsys, filepath.Join(dir, identityName))
+	if err != nil || json.Unmarshal(b, &id) != nil {
+		return nil
+	}
+	return id.checkVersion(dir)
 }
 
 // checkIdentity rejects another node's volume, and creates the identity of a new one.
 func (v *Volume) checkIdentity() error {
 	b, err := vfs.ReadFile(v.fs, v.path(identityName))
 	if errors.Is(err, fs.ErrNotExist) {
-		b, err = json.Marshal(identity{Format: Version, Node: v.cfg.NodeID})
+		b, err = json.Marshal(identity{Format: formats.Version, Node: v.cfg.NodeID})
 		if err != nil {
 			return err
 		}
@@ -238,8 +257,8 @@ func (v *Volume) checkIdentity() error {
 	if err := json.Unmarshal(b, &id); err != nil {
 		return fmt.Errorf("%s %w (%w); if the volume belongs to node %s, remove that file", identityName, errIdentity, err, v.cfg.NodeID)
 	}
-	if id.Format > Version {
-		return fmt.Errorf("%w: format %d", ErrTooNew, id.Format)
+	if err := id.checkVersion(v.dir); err != nil {
+		return err
 	}
 	if id.Node != v.cfg.NodeID {
 		return fmt.Errorf("%w: its owner is %q, but this node is %q", ErrForeign, id.Node, v.cfg.NodeID)

@@ -118,9 +118,25 @@ func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (st
 // backupFixture has the channel "orders" with the running emitter "out". Three events wait for a fourth, or for the end
 // of their batch's linger time.
 func backupFixture(t *testing.T) string {
-	b, err := os.ReadFile("storage/backup/testdata/v1.backup")
+	b, err := os.ReadFile("storage/backup/testdata/orders.backup")
 	require.NoError(t, err)
 	return string(b)
+}
+
+func TestBackupFixtureHasThreePendingEvents(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		if *updateDocument {
+			e := startExposed(t, single(t))
+			code, body := e.request("PUT", "/v1/channels/orders", "application/json", strings.NewReader(`{"semantics":"at-least-once",
+				"order":"none","emitters":[{"name":"out","kind":"stdout","batch":{"events":4,"linger":"1m"}}]}`))
+			require.Equal(t, http.StatusCreated, code, body)
+			e.post("/v1/channels/orders/events", "\"one\"\n\"two\"\n\"three\"\n")
+			require.NoError(t, os.WriteFile("storage/backup/testdata/orders.backup", []byte(e.post("/v1/cluster/backup", "")), 0o644))
+		}
+		summary, err := backup.Verify(strings.NewReader(backupFixture(t)))
+		require.NoError(t, err)
+		require.Equal(t, &backup.Contents{Channels: 1, Emitters: 1, Pending: 3}, summary.Contents)
+	})
 }
 
 func TestRestoredStateEqualsTheLogAtTheIndexOfTheBackup(t *testing.T) {

@@ -115,7 +115,7 @@ func TestACheckpointOfALaterVersionIsNotCalledDamaged(t *testing.T) {
 		}))
 		require.NoError(t, db.Close())
 		err = Run(context.Background(), cfg, quiet(t))
-		require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
+		require.Equal(t, datadir.ExitVersion, ExitCode(err), "%v", err)
 		kept, err := filepath.Glob(filepath.Join(cfg.Node.DataDir, "fsm.db.damaged-*"))
 		require.NoError(t, err)
 		require.Empty(t, kept)

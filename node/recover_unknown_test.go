@@ -72,7 +72,7 @@ func TestNodeCanRecoverFromAnUnknownEntry(t *testing.T) {
 			cfg := stoppedWithEvents(t)
 			at := withUnknownEntry(t, cfg, raw)
 			code, err := runToTheEnd(t, cfg)
-			require.Equal(t, datadir.ExitTooNew, code, "%v", err)
+			require.Equal(t, datadir.ExitVersion, code, "%v", err)
 			require.ErrorContains(t, err, "install the version that wrote it")
 
 			plan, err := storage.Recover(cfg, storage.RecoverOptions{})
@@ -80,7 +80,7 @@ func TestNodeCanRecoverFromAnUnknownEntry(t *testing.T) {
 			require.Equal(t, at, plan.Unknown.Index)
 			require.Zero(t, plan.CutAt)
 			_, err = storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
-			require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
+			require.Equal(t, datadir.ExitVersion, ExitCode(err), "%v", err)
 			require.ErrorContains(t, err, "nothing was changed")
 			_, err = storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops", CutUnknown: at + 1})
 			require.ErrorContains(t, err, "the first entry that this version does not know is")

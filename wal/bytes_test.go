@@ -53,7 +53,7 @@ func TestAMarkHasTheDocumentedBytes(t *testing.T) {
 	for head, lastRow := range map[headerCopy][]byte{{}: nil, someCopy: withCRC(packed(uint32(0), copyBytes))} {
 		m, back, want := someMark, mark{}, make([]byte, blockSize)
 		m.head = head
-		copy(want, packed(preamble("PENSTMRK", 1), withCRC(packed(uint32(1), []uint64{2, 3, 4}, []uint32{5, 6}, []uint64{7, 8, 9, 0, 0})), lastRow))
+		copy(want, packed(preamble("PENSTMRK", formatVersion), withCRC(packed(uint32(1), []uint64{2, 3, 4}, []uint32{5, 6}, []uint64{7, 8, 9, 0, 0})), lastRow))
 		require.Equal(t, want, encoded(&m))
 		require.NoError(t, back.decode(want))
 		require.Equal(t, m, back)
@@ -64,7 +64,7 @@ func TestASegmentHeaderHasTheDocumentedBytes(t *testing.T) {
 	want := make([]byte, blockSize)
 	copy(want[20:], packed(uint32(7), uint64(11), []uint32{12, 2}, []uint64{14, 15, 10}, []uint32{17, 18}, uint64(19), copyBytes))
 	putTags(want, tag{gen: 12}, 0)
-	want = packed(preamble("PENSTWAL", 1), withCRC(want[20:]))
+	want = packed(preamble("PENSTWAL", formatVersion), withCRC(want[20:]))
 	require.Equal(t, want, encoded(&someHeader))
 	var back segmentHeader
 	require.NoError(t, back.decode(want))
@@ -132,13 +132,13 @@ func TestWithRightChecksumsOnlyAHigherVersionOrAnUnknownFlagIsTooNew(t *testing.
 		change func([]byte)
 		tooNew bool
 	}{
-		{markName, func(b []byte) { copy(b, preamble(markMagic, 2)) }, true},
+		{markName, func(b []byte) { copy(b, preamble(markMagic, formatVersion+1)) }, true},
 		{markName, func(b []byte) { b[20] |= 2 }, true},
-		{segment, func(b []byte) { copy(b, preamble(segmentMagic, 2)) }, true},
+		{segment, func(b []byte) { copy(b, preamble(segmentMagic, formatVersion+1)) }, true},
 		{segment, func(b []byte) { b[21] = 1 }, true},
 		{segment, func(b []byte) { b[23] = 1 }, true},
 		{segment, func(b []byte) { copy(b, preamble(segmentMagic, 0)) }, false},
-		{segment, func(b []byte) { copy(b, preamble(markMagic, 1)) }, false},
+		{segment, func(b []byte) { copy(b, preamble(markMagic, formatVersion)) }, false},
 		{segment, func(b []byte) { putTags(b, tag{gen: 1}, 0) }, false},
 		{segment, func(b []byte) { putTags(b, tag{gen: 2, start: 1}, 0) }, false},
 	} {

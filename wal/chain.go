@@ -209,7 +209,7 @@ func openLink(fsys vfs.FS, path string, number uint64, flag int) (link, error) {
 
 func (k *link) readHeader(raw []byte, number uint64) error {
 	err := k.hdr.decode(raw)
-	if errors.Is(err, ErrTooNew) {
+	if isOtherVersion(err) {
 		return fmt.Errorf("%s: %w", k.path, err)
 	}
 	if err == nil && k.hdr.number != number {

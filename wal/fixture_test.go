@@ -12,7 +12,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// repairedFixture is the log in testdata/format/v1-repair. It has a repaired segment with one hole, and blocks that
+// repairedFixture is the log in testdata/format/repaired. It has a repaired segment with one hole, and blocks that
 // count their records. Each header repeats the previous one, and the mark repeats the newest.
 func repairedFixture(t *testing.T, fsys vfs.FS, dir string) (want []*raft.Log, hole uint64) {
 	t.Helper()
@@ -50,9 +50,9 @@ func repairedFixture(t *testing.T, fsys vfs.FS, dir string) (want []*raft.Log, h
 	return want, 2
 }
 
-// This is like TestFormatV1DecodesForEver, for the structures that only damage produces.
-func TestRepairedFormatV1DecodesForEver(t *testing.T) {
-	golden := filepath.Join("testdata", "format", "v1-repair")
+// This is like TestFormatDecodesForEver, for the structures that only damage produces.
+func TestRepairedFormatDecodesForEver(t *testing.T) {
+	golden := filepath.Join("testdata", "format", "repaired")
 	if *update {
 		require.NoError(t, os.RemoveAll(golden))
 		repairedFixture(t, vfs.OS, golden)

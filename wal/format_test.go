@@ -174,7 +174,7 @@ func FuzzSegmentScan(f *testing.F) {
 
 var update = flag.Bool("update", false, "write the fixture again (only for a format that was never released)")
 
-// fixture is the log in testdata/format/v1: a roll, a truncated suffix,
+// fixture is the log in testdata/format/log: a roll, a truncated suffix,
 // entries of several types, with and without payload, extensions and time.
 func fixture(t *testing.T, fsys vfs.FS, dir string) []*raft.Log {
 	t.Helper()
@@ -199,10 +199,10 @@ func fixture(t *testing.T, fsys vfs.FS, dir string) []*raft.Log {
 	return want
 }
 
-// TestFormatV1DecodesForEver opens the committed bytes. If it fails, the
+// TestFormatDecodesForEver opens the committed bytes. If it fails, the
 // format changed: give it a new version, do not write the fixture again.
-func TestFormatV1DecodesForEver(t *testing.T) {
-	golden := filepath.Join("testdata", "format", "v1")
+func TestFormatDecodesForEver(t *testing.T) {
+	golden := filepath.Join("testdata", "format", "log")
 	if *update {
 		require.NoError(t, os.RemoveAll(golden))
 		fixture(t, vfs.OS, golden)

@@ -6,11 +6,13 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"penstock/internal/formats"
 )
 
 const (
 	segmentMagic  = "PENSTWAL"
-	formatVersion = 1
+	formatVersion = formats.Version
 
 	segmentPrefix = "wal-"
 	sparePrefix   = "spare-"
@@ -171,7 +173,10 @@ func (h *segmentHeader) encode(raw []byte) {
 	le.PutUint32(raw[16:], crcOf(raw[20:blockSize]))
 }
 
-// checkPreamble distinguishes a newer format from damage.
+// preambleBytes is the start of a segment or a mark that has the same meaning in every version.
+const preambleBytes = 16
+
+// checkPreamble distinguishes another version's format from damage.
 func checkPreamble(raw []byte, magic string) error {
 	if string(raw[:8]) != magic {
 		return fmt.Errorf("no magic %q", magic)
@@ -179,12 +184,14 @@ func checkPreamble(raw []byte, magic string) error {
 	if got, want := le.Uint32(raw[12:]), crcOf(raw[:12]); got != want {
 		return fmt.Errorf("preamble CRC is %08x, want %08x", got, want)
 	}
-	if v := le.Uint32(raw[8:]); v > formatVersion {
-		return fmt.Errorf("%w: version %d, this program knows %d", ErrTooNew, v, formatVersion)
-	} else if v == 0 {
+	version := le.Uint32(raw[8:])
+	switch {
+	case version > formatVersion:
+		return fmt.Errorf("%w: version %d, this program knows %d", ErrTooNew, version, formatVersion)
+	case version == 0:
 		return fmt.Errorf("version 0")
 	}
-	return nil
+	return formats.RejectOld("the log", version)
 }
 
 func (h *segmentHeader) decode(raw []byte) error {

@@ -161,7 +161,7 @@ func readMark(fsys vfs.FS, dir string) (m mark, doubt, err error) {
 			err = fmt.Errorf("sequence %d is in slot %d", got.seq, slot)
 		}
 		switch {
-		case errors.Is(err, ErrTooNew):
+		case isOtherVersion(err):
 			return mark{}, nil, fmt.Errorf("%s: %w", path, err)
 		case err != nil:
 			doubt = fmt.Errorf("mark slot %d: %w", slot, err)

@@ -42,7 +42,7 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 			return p, err
 		}
 		err = b.records(func(*recordHeader, int) error { return nil })
-		if errors.Is(err, ErrTooNew) {
+		if isOtherVersion(err) {
 			return p, fmt.Errorf("%s: %w", sv.path, err)
 		}
 		if ok && err == nil && b.firstIndex == sv.next {

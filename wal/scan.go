@@ -362,7 +362,7 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 	switch {
 	case err == nil || errors.Is(err, errStop):
 		return nil
-	case errors.Is(err, ErrTooNew):
+	case isOtherVersion(err):
 		return fmt.Errorf("%s: %w", s.path, err)
 	case errors.Is(err, errHole):
 		return s.damage(b.start, s.hdr.start+uint64(out.n), DamageHole, "%w", err)

@@ -331,7 +331,7 @@ func TestLostFileIsDamage(t *testing.T) {
 	}
 }
 
-// The file has version 2 and a valid preamble.
+// The file has the next version and a valid preamble.
 func TestNewerFormatIsTooNewNotDamaged(t *testing.T) {
 	_, after, _, m := threeSegments(t)
 	for name := range after {
@@ -340,7 +340,7 @@ func TestNewerFormatIsTooNewNotDamaged(t *testing.T) {
 		}
 		newer := after.with(name, func(b []byte) []byte {
 			for at := 0; at < len(b) && (at == 0 || name == markName); at += blockSize {
-				le.PutUint32(b[at+8:], 2)
+				le.PutUint32(b[at+8:], formatVersion+1)
 				le.PutUint32(b[at+12:], crcOf(b[at:at+12]))
 			}
 			return b

@@ -96,6 +96,9 @@ func isMissing(err error) bool {
 }
 
 func (w *walker) openOnce() (c chainLoader, err error) {
+	if err := CheckVersion(w.fs, w.dir); err != nil { // first, or a lost mark would make it look damaged
+		return c, err
+	}
 	m, doubt, merr := readMark(w.fs, w.dir)
 	dir, err := list(w.fs, w.dir)
 	if err != nil {
@@ -106,7 +109,7 @@ func (w *walker) openOnce() (c chainLoader, err error) {
 		return c, fmt.Errorf("wal: no log in %s: %w", w.dir, fs.ErrNotExist)
 	case errors.Is(merr, errNoMark):
 		merr = &DamageError{File: filepath.Join(w.dir, markName), Kind: DamageMark, Err: errNoMark}
-	case errors.Is(merr, ErrTooNew):
+	case isOtherVersion(merr):
 		return c, merr
 	}
 	var damage *DamageError

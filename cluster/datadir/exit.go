@@ -14,7 +14,7 @@ const (
 	ExitDisk        = 10
 	ExitForeign     = 11 // a foreign, wiped or restored data directory
 	ExitInUse       = 12
-	ExitTooNew      = 13
+	ExitVersion     = 13 // the data is of a later version, or of a build before the first release
 	ExitDrainFailed = 14
 	ExitRemoved     = 15 // the node was removed from the cluster, and has drained
 	ExitFenced      = 16 // another process has taken over the log in the bucket

@@ -3,9 +3,12 @@ package datadir
 import (
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"penstock/internal/formats"
 )
 
 // A sealed file is a small file that is replaced whole: identity, peers, install marker.
@@ -37,7 +40,7 @@ func EncodeSealed(magic string, version uint32, body []byte) []byte {
 	return append(b, body...)
 }
 
-// DecodeSealed returns the body of a sealed file, or ErrDamaged or ErrTooNew.
+// DecodeSealed returns the body of a sealed file, or ErrDamaged, ErrTooNew or formats.ErrTooOld.
 func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) {
 	if len(b) < sealedHeader || string(b[:4]) != magic {
 		return nil, Damaged("%s: not a file of this kind (%d bytes)", name, len(b))
@@ -50,10 +53,14 @@ func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) 
 	if got, want := sealedCRC(b[:12], body), binary.LittleEndian.Uint32(b[12:]); got != want {
 		return nil, Damaged("%s: checksum %08x, expected %08x", name, got, want)
 	}
-	if v := binary.LittleEndian.Uint32(b[4:]); v != version {
-		return nil, Exit(ExitTooNew, ErrTooNew, "%s: version %d, this program reads %d", name, v, version)
+	found := binary.LittleEndian.Uint32(b[4:])
+	if found == version {
+		return body, nil
 	}
-	return body, nil
+	if err := formats.RejectOld(name, found); err != nil && found < version {
+		return nil, &ExitError{Code: ExitVersion, Err: err}
+	}
+	return nil, Exit(ExitVersion, ErrTooNew, "%s: version %d, this program reads %d", name, found, version)
 }
 
 // Sealed is one sealed file. Only one caller may change it at a time.
@@ -71,7 +78,7 @@ func (d Dir) Sealed(name, magic string, version uint32) Sealed {
 // Path returns the path of the file.
 func (s Sealed) Path() string { return s.dir.Join(s.name) }
 
-// Load decodes the file into v. The error is fs.ErrNotExist, ErrDamaged, ErrTooNew or an I/O error.
+// Load decodes the file into v. The error is fs.ErrNotExist, an error of DecodeSealed, or an I/O error.
 func (s Sealed) Load(v any) error {
 	f, err := s.dir.FS.Open(s.Path())
 	if err != nil {
@@ -88,6 +95,16 @@ func (s Sealed) Load(v any) error {
 	}
 	if err := json.Unmarshal(body, v); err != nil {
 		return Damaged("%s: %v", s.Path(), err)
+	}
+	return nil
+}
+
+// CheckVersion returns ErrTooNew or formats.ErrTooOld if another version wrote the file. It only reads, and leaves all
+// other faults to Load.
+func (s Sealed) CheckVersion() error {
+	err := s.Load(new(json.RawMessage))
+	if errors.Is(err, ErrTooNew) || errors.Is(err, formats.ErrTooOld) {
+		return err
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/memberlist"
+
+	"penstock/internal/formats"
 )
 
 // Meta is the description that a node gossips about itself.
@@ -27,7 +29,7 @@ type Meta struct {
 func (m *Meta) name() string { return fmt.Sprintf("%s#%d", m.ID, m.Incarnation) }
 
 const (
-	metaVersion = 1
+	metaVersion = formats.Version
 	flagLeaving = 1
 	maxText     = 300 // a DNS name and a port
 )

@@ -26,7 +26,7 @@ func TestPeerMessagesMatchTheirFixtures(t *testing.T) {
 	proof, err := testRing(t, testKey).Prove(signed(acceptorLabel, h, dialler[:], acceptor[:]))
 	require.NoError(t, err)
 	for name, b := range map[string][]byte{"header": h.encode(), "proof": proof, "request": q.Bytes(), "answer": a.Bytes()} {
-		path := filepath.Join("testdata", "format", map[string]string{"header": "v2", "proof": "v2", "request": "v1", "answer": "v1"}[name], name)
+		path := filepath.Join("testdata", "format", name)
 		if *updateWire {
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			require.NoError(t, os.WriteFile(path, b, 0o644))
@@ -42,6 +42,20 @@ func TestPeerMessagesMatchTheirFixtures(t *testing.T) {
 		_, err := readHeader(bytes.NewReader(b))
 		require.Error(t, err, "byte %d", i)
 	}
+}
+
+func TestHeaderOfAnotherVersionIsRejectedWithItsReason(t *testing.T) {
+	earlier, err := os.ReadFile("testdata/header-before-0.3.0")
+	require.NoError(t, err)
+	_, err = readHeader(bytes.NewReader(earlier))
+	require.ErrorIs(t, err, ErrVersion)
+	require.ErrorContains(t, err, "from a build before 0.3.0")
+
+	later := Header{Kind: KindHello, From: "n1"}.encode()
+	later[4]++
+	_, err = readHeader(bytes.NewReader(later))
+	require.ErrorIs(t, err, ErrVersion)
+	require.NotContains(t, err.Error(), "before 0.3.0")
 }
 
 func FuzzReadHeader(f *testing.F) {

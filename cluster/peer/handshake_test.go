@@ -194,14 +194,14 @@ func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 	conn, err := net.Dial("tcp", l.ln.Addr().String())
 	require.NoError(t, err)
 	defer conn.Close()
-	old, err := os.ReadFile("testdata/format/v1/header")
+	old, err := os.ReadFile("testdata/header-before-0.3.0")
 	require.NoError(t, err)
 	_, err = conn.Write(old)
 	require.NoError(t, err)
 	require.Equal(t, "version", <-refused)
 
 	near, far := tcpPair(t)
-	go func() { io.ReadFull(far, make([]byte, headerFixed)); far.Close() }() // as a version 1 does
+	go func() { io.ReadFull(far, make([]byte, headerFixed)); far.Close() }() // as a node of another version does
 	_, err = introduce(near, testRing(t, testKey), testHeader)
 	require.ErrorContains(t, err, "docs/operate/upgrade.md")
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"penstock/cluster/uid"
+	"penstock/internal/formats"
 )
 
 // Every connection starts with a header. The acceptor closes the connection without an answer if it refuses
@@ -23,7 +24,7 @@ import (
 // addresses. group is reserved and must be 0.
 const (
 	headerMagic   = "PSTK"
-	headerVersion = 2 // version 1 had no proofs
+	headerVersion = formats.Version
 	headerFixed   = 30
 )
 
@@ -81,7 +82,10 @@ func readHeader(r io.Reader) (Header, error) {
 	if string(b[:4]) != headerMagic || from > maxNodeID || to > maxVoterID {
 		return Header{}, fmt.Errorf("%w: % x", errBadHeader, b[:8])
 	}
-	if b[4] != headerVersion {
+	if b[4] < headerVersion {
+		return Header{}, fmt.Errorf("%w: %d, from a build before 0.3.0; this node speaks %d", ErrVersion, b[4], headerVersion)
+	}
+	if b[4] > headerVersion {
 		return Header{}, fmt.Errorf("%w: %d, this node speaks %d", ErrVersion, b[4], headerVersion)
 	}
 	b = b[:headerFixed+from+to]

@@ -150,7 +150,7 @@ func (l *Listener) report(remote net.Addr, err error) {
 	case refused == nil:
 	case errors.Is(err, ErrVersion):
 		refused("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+
-			"stop all nodes, then start them with one version (docs/operate/upgrade.md)", remote, err))
+			"the two cannot be in one cluster (docs/operate/upgrade.md)", remote, err))
 	case errors.Is(err, gossip.ErrKey):
 		refused("key", fmt.Sprintf("a connection from %s proved no gossip key of this node: "+
 			"cluster.gossip_keys must be the same on all nodes", remote))

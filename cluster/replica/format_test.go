@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"encoding/json"
+	"flag"
 	"os"
 	"path/filepath"
 	"testing"
@@ -21,6 +22,8 @@ func fixedID(b byte) (id uid.ID) {
 	return id
 }
 
+var update = flag.Bool("update", false, "rewrite the fixtures; only before the first release")
+
 // fixtures are the bytes of each durable format and each wire format, made of fixed values.
 func fixtures(t *testing.T) map[string][]byte {
 	t.Helper()
@@ -32,7 +35,7 @@ func fixtures(t *testing.T) map[string][]byte {
 	return map[string][]byte{
 		"identity": sealed(identityMagic, identityVersion, Identity{
 			NodeID: "n1", Directory: fixedID(1), Incarnation: 5, ClusterName: "prod", ClusterID: fixedID(101), Bootstrap: []string{"n1", "n2"}}),
-		"identity-voter": sealed(identityMagic, identityVersionVoter, Identity{NodeID: "n1", Voter: "n1@0123456789abcdef", NewVoter: true}),
+		"identity-voter": sealed(identityMagic, identityVersion, Identity{NodeID: "n1", Voter: "n1@0123456789abcdef", NewVoter: true}),
 		"peers": sealed(peersMagic, peersVersion, peersFile{
 			Peers: []Peer{{ID: "n2", Directory: fixedID(2), Incarnation: 3, Raft: "h:7071", Gossip: "h:7072", HTTP: "h:7070",
 				LastIndex: 9, LastTerm: 2, Member: true}},
@@ -44,7 +47,11 @@ func fixtures(t *testing.T) map[string][]byte {
 
 func TestEveryFormatMatchesItsFixture(t *testing.T) {
 	for name, b := range fixtures(t) {
-		want, err := os.ReadFile(filepath.Join("..", "testdata", "format", "v1", name))
+		path := filepath.Join("..", "testdata", "format", "v1", name)
+		if *update {
+			require.NoError(t, os.WriteFile(path, b, 0o644))
+		}
+		want, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.Equal(t, want, b, name)
 	}
@@ -64,8 +71,8 @@ func TestEveryFlippedBitIsSeen(t *testing.T) {
 }
 
 func TestNewerVersionIsNotDamage(t *testing.T) {
-	b := datadir.EncodeSealed(identityMagic, 2, []byte("{}"))
+	b := datadir.EncodeSealed(identityMagic, identityVersion+1, []byte("{}"))
 	_, err := datadir.DecodeSealed("identity", identityMagic, identityVersion, b)
 	require.ErrorIs(t, err, datadir.ErrTooNew)
-	require.Equal(t, datadir.ExitTooNew, datadir.ExitCodeOf(err, 0))
+	require.Equal(t, datadir.ExitVersion, datadir.ExitCodeOf(err, 0))
 }

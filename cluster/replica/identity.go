@@ -12,13 +12,12 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 	"penstock/cluster/uid"
+	"penstock/internal/formats"
 )
 
 const (
 	identityMagic   = "PSid"
-	identityVersion = 1
-	// An identity with a voter id has its own version. An older program would ignore the id, and vote under the name.
-	identityVersionVoter = 2
+	identityVersion = formats.Version
 )
 
 // Identity names the owner of a data directory.
@@ -42,18 +41,15 @@ type Identity struct {
 
 // IdentityFile holds the Identity of a data directory.
 type IdentityFile struct {
-	file, voterFile datadir.Sealed // the same file in its two versions
-	mu              sync.Mutex     // held while the file is written, so that only durable values are seen
-	id              Identity
+	file datadir.Sealed
+	mu   sync.Mutex // held while the file is written, so that only durable values are seen
+	id   Identity
 }
 
 // ReadIdentity reads the identity of dir. It refuses a directory of another node or cluster.
 func ReadIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
 	f := newIdentityFile(dir)
 	err := f.file.Load(&f.id)
-	if errors.Is(err, datadir.ErrTooNew) {
-		err = f.voterFile.Load(&f.id)
-	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -86,11 +82,11 @@ func openIdentity(dir datadir.Dir, nodeID, clusterName string, tagged bool) (*Id
 }
 
 func newIdentityFile(dir datadir.Dir) *IdentityFile {
-	return &IdentityFile{
-		file:      dir.Sealed("identity", identityMagic, identityVersion),
-		voterFile: dir.Sealed("identity", identityMagic, identityVersionVoter),
-	}
+	return &IdentityFile{file: dir.Sealed("identity", identityMagic, identityVersion)}
 }
+
+// CheckVersion returns an error if another version wrote the identity in dir. It only reads.
+func CheckVersion(dir datadir.Dir) error { return newIdentityFile(dir).file.CheckVersion() }
 
 // Get returns the identity. The caller must not modify its slices.
 func (f *IdentityFile) Get() Identity {
@@ -105,11 +101,7 @@ func (f *IdentityFile) Update(change func(*Identity)) error {
 	defer f.mu.Unlock()
 	id := f.id
 	change(&id)
-	file := f.file
-	if id.Voter != "" {
-		file = f.voterFile
-	}
-	if err := file.Save(id); err != nil {
+	if err := f.file.Save(id); err != nil {
 		return err
 	}
 	f.id = id

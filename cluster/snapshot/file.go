@@ -86,7 +86,7 @@ func decodeStateHeader(b []byte) (index, term uint64, err error) {
 		return 0, 0, errors.New("snapshot: state header: checksum")
 	}
 	if v := binary.LittleEndian.Uint32(b[4:]); v != stateVersion {
-		return 0, 0, datadir.Exit(datadir.ExitTooNew, datadir.ErrTooNew, "snapshot state version %d, this program reads %d", v, stateVersion)
+		return 0, 0, datadir.Exit(datadir.ExitVersion, datadir.ErrTooNew, "snapshot state version %d, this program reads %d", v, stateVersion)
 	}
 	return binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), nil
 }
@@ -185,7 +185,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 		return nil, datadir.Damaged("snapshot %s: not a snapshot", filepath.Base(path))
 	}
 	if v := binary.LittleEndian.Uint32(head[4:]); v != snapVersion {
-		return nil, datadir.Exit(datadir.ExitTooNew, datadir.ErrTooNew, "snapshot %s: version %d, this program reads %d", filepath.Base(path), v, snapVersion)
+		return nil, datadir.Exit(datadir.ExitVersion, datadir.ErrTooNew, "snapshot %s: version %d, this program reads %d", filepath.Base(path), v, snapVersion)
 	}
 	metaLen, dataLen := int64(binary.LittleEndian.Uint32(tail)), binary.LittleEndian.Uint64(tail[4:])
 	if metaLen > snapMaxMeta || dataLen > uint64(size) || snapHead+int64(dataLen)+metaLen+snapTrailer != size {

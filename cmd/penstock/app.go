@@ -14,6 +14,7 @@ import (
 
 	"penstock/client"
 	"penstock/cluster/datadir"
+	"penstock/internal/formats"
 	"penstock/internal/words"
 	"penstock/node"
 	"penstock/node/storage/backup/archive"
@@ -112,8 +113,8 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.As(err, &damage), errors.Is(err, archive.ErrDamaged):
 		return exitDamage
-	case errors.Is(err, archive.ErrTooNew):
-		return datadir.ExitTooNew
+	case errors.Is(err, archive.ErrTooNew), errors.Is(err, formats.ErrTooOld):
+		return datadir.ExitVersion
 	case client.Unknown(err):
 		return exitUnknown
 	}

@@ -104,7 +104,7 @@ The command needs no cluster and writes nothing. Exit code 3 means that the back
 			s, err := backup.Verify(bar.reading("verified", in))
 			bar.end()
 			if err != nil {
-				return err
+				return fmt.Errorf("verify %s: %w", backupName(list[0]), err)
 			}
 			return a.print(s, func(w io.Writer) {
 				printBackup(w, s)
@@ -119,6 +119,14 @@ func openBackup(a *app, name string) (io.ReadCloser, error) {
 		return io.NopCloser(a.stdin), nil
 	}
 	return os.Open(name)
+}
+
+// backupName names the argument of openBackup in an error.
+func backupName(name string) string {
+	if name == "-" {
+		return "standard input"
+	}
+	return name
 }
 
 func printBackup(w io.Writer, s backup.Summary) {

@@ -24,6 +24,7 @@ import (
 	"penstock/internal/tool/demo"
 	"penstock/node"
 	"penstock/node/config"
+	"penstock/node/storage"
 )
 
 // devReadyWithin limits how long the READY line waits for emitters to get their owners.
@@ -108,6 +109,10 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 	for i := range o.nodes {
 		cfg := devConfig(o, i)
 		if err := cfg.Validate(); err != nil {
+			return err
+		}
+		// Before any node starts, because a further node would create its directory beside the rejected ones.
+		if err := storage.CheckVersion(cfg, storage.Host{}); err != nil {
 			return err
 		}
 		configs = append(configs, cfg)

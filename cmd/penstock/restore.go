@@ -60,7 +60,7 @@ func restore(a *app, cfg config.Config, from string, opts backup.RestoreOptions)
 	report, err := storage.Restore(cfg, storage.Host{}, bar.reading("restored", in), opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
 	bar.end()
 	if err != nil {
-		return err
+		return fmt.Errorf("restore from %s: %w", backupName(from), err)
 	}
 	return a.print(report, func(w io.Writer) {
 		printBackup(w, report.Summary)

@@ -29,7 +29,7 @@ func (s stateMachine) Snapshot() (replica.Snapshot, error) {
 	return snap, nil
 }
 
-// Apply maps an unknown entry to datadir.ExitTooNew, because restarting would not help. It does the same for a
+// Apply maps an unknown entry to datadir.ExitVersion, because restarting would not help. It does the same for a
 // malformed frame: the checksum was valid, so some version wrote it that way.
 func (s stateMachine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	results, err := s.Machine.Apply(index, term, data)

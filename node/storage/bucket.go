@@ -67,13 +67,17 @@ func (b *inBucket) Open(ctx context.Context) (replica.Log, error) {
 	if err = b.takeOver(ctx, standby); err == nil {
 		err = b.becomeVoter(ctx)
 	}
-	switch s := b.local.cfg.WAL.S3; {
+	switch {
 	case ctx.Err() != nil:
 		return nil, ErrStoppedEarly
 	case err != nil:
-		return nil, OpenError(fmt.Sprintf("s3://%s/%s", s.Bucket, s.Prefix), bucketlog.WithExitCode(err))
+		return nil, OpenError(b.local.bucketURL(), bucketlog.WithExitCode(err))
 	}
 	return b.log, nil
+}
+
+func (s *Storage) bucketURL() string {
+	return fmt.Sprintf("s3://%s/%s", s.cfg.WAL.S3.Bucket, s.cfg.WAL.S3.Prefix)
 }
 
 // openBucket connects to the bucket and probes it. The caller closes the store, unless it is nil.

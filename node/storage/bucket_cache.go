@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
@@ -30,7 +31,9 @@ type cacheDir struct {
 	metrics prometheus.Registerer
 }
 
-func cacheMarkerFile(dir datadir.Dir) datadir.Sealed { return dir.Sealed(cacheMarkerName, "PSbk", 1) }
+func cacheMarkerFile(dir datadir.Dir) datadir.Sealed {
+	return dir.Sealed(cacheMarkerName, "PSbk", formats.Version)
+}
 
 // bind checks that directory and bucket belong together. Only a node with an empty directory starts a new log.
 func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, err error) {
@@ -65,7 +68,7 @@ func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, er
 func (d cacheDir) open(m cacheMarker) (*bucketlog.Cache, error) {
 	if !m.Discard {
 		cache, err := d.openFiles()
-		if err == nil || isTooNew(err) {
+		if err == nil || isOtherVersion(err) {
 			return cache, err
 		}
 		d.log.Warn("the local copy of the log is unusable; reading it from the bucket again", "error", err)

@@ -19,7 +19,7 @@ func (s *Storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
 		defer store.Close()
 	}
 	if err != nil {
-		return err
+		return OpenError(s.bucketURL(), err)
 	}
 	if _, err := b.Head(ctx); !errors.Is(err, bucket.ErrNotFound) {
 		return errors.Join(fmt.Errorf("wal.s3.prefix %q already has a log: restore into an unused prefix", s.cfg.WAL.S3.Prefix), err)

@@ -57,7 +57,7 @@ func (s *Storage) loadState(path string) (err error) {
 	if err == nil {
 		return nil
 	}
-	if !isTooNew(err) && !errors.Is(err, syscall.EIO) {
+	if !isOtherVersion(err) && !errors.Is(err, syscall.EIO) {
 		// Only this node writes the checkpoint, so any other error means damage.
 		err = fmt.Errorf("%w: %w", errState, err)
 	}

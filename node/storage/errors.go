@@ -9,16 +9,19 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/fsm/command"
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )
 
-// tooNew lists the errors for files and log entries written by a later version.
-var tooNew = []error{wal.ErrTooNew, checkpoint.ErrTooNew, dlq.ErrTooNew, datadir.ErrTooNew, command.ErrUnknown}
+// otherVersion lists the errors for intact files and log entries that this version cannot read.
+var otherVersion = []error{
+	formats.ErrTooOld, wal.ErrTooNew, checkpoint.ErrTooNew, dlq.ErrTooNew, datadir.ErrTooNew, command.ErrUnknown,
+}
 
-func isTooNew(err error) bool {
-	for _, too := range tooNew {
-		if errors.Is(err, too) {
+func isOtherVersion(err error) bool {
+	for _, kind := range otherVersion {
+		if errors.Is(err, kind) {
 			return true
 		}
 	}
@@ -27,10 +30,10 @@ func isTooNew(err error) bool {
 }
 
 func codedTooNew(err error) error {
-	if err == nil || !isTooNew(err) {
+	if err == nil || !isOtherVersion(err) {
 		return err
 	}
-	return &datadir.ExitError{Code: datadir.ExitTooNew, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-a-later-version)", err)}
+	return &datadir.ExitError{Code: datadir.ExitVersion, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-another-version)", err)}
 }
 
 // OpenError wraps the error from opening a part of the node, and assigns the exit code that matches its cause.
@@ -40,8 +43,8 @@ func OpenError(part string, err error) error {
 	switch {
 	case errors.As(err, &coded):
 		return err
-	case isTooNew(err):
-		return &datadir.ExitError{Code: datadir.ExitTooNew, Err: err}
+	case isOtherVersion(err):
+		return &datadir.ExitError{Code: datadir.ExitVersion, Err: err}
 	case errors.Is(err, dlq.ErrForeign): // the volume is opened before the cluster checks its identity
 		return &datadir.ExitError{Code: datadir.ExitForeign, Err: err}
 	case errors.Is(err, errState), errors.Is(err, fsm.ErrNoSpace), vfs.DiskFault(err), vfs.IsNoSpace(err) && !vfs.NoDescriptor(err):

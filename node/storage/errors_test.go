@@ -13,8 +13,8 @@ import (
 )
 
 func TestEveryFileOfALaterVersionIsReportedAsTooNew(t *testing.T) {
-	for _, too := range tooNew {
-		require.Equal(t, datadir.ExitTooNew, datadir.ExitCodeOf(OpenError("x", fmt.Errorf("y: %w", too)), 0), "%v", too)
+	for _, too := range otherVersion {
+		require.Equal(t, datadir.ExitVersion, datadir.ExitCodeOf(OpenError("x", fmt.Errorf("y: %w", too)), 0), "%v", too)
 	}
 }
 

@@ -83,8 +83,8 @@ func OpenOffline(cfg config.Config, log *slog.Logger) (_ *Storage, err error) {
 		return nil, fmt.Errorf("node.data_dir: %w", err)
 	}
 	s := New(cfg, Host{}, log, func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) })
-	if s.Lock, err = s.Dir.Lock(); err != nil {
-		return nil, OpenError("data directory", err)
+	if err := s.lock(); err != nil {
+		return nil, err
 	}
 	if err := backup.CheckFinished(s.Dir); err != nil {
 		return nil, errors.Join(err, s.Unlock())

@@ -35,8 +35,8 @@ func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOp
 		return report, err
 	}
 	s := New(cfg, host, log, fatal)
-	if s.Lock, err = s.Dir.Lock(); err != nil {
-		return report, OpenError("data directory", err)
+	if err := s.lock(); err != nil {
+		return report, err
 	}
 	err = backup.Into(s.Dir, cfg.DeadLetterDirectory(), func() error {
 		report, err = s.restore(r, opts)

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
+	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/internal/vfs"
@@ -66,10 +68,37 @@ func New(cfg config.Config, host Host, log *slog.Logger, fatal func(int, error))
 	return &Storage{cfg: cfg, host: host, log: log, Dir: datadir.On(host.FS, cfg.Node.DataDir), fatal: fatal}
 }
 
-// Claim locks the data directory, and finds out how the last process left it. Call Unlock even after an error.
-func (s *Storage) Claim() (err error) {
+// CheckVersion returns an error with the code datadir.ExitVersion if another version wrote the data directory, the log
+// or the dead-letter directory. Each may be a volume of its own, so none of them speaks for the others. It only reads.
+func CheckVersion(cfg config.Config, host Host) error {
+	dir := datadir.On(host.FS, cfg.Node.DataDir)
+	err := cmp.Or(
+		replica.CheckVersion(dir),
+		cacheMarkerFile(dir).CheckVersion(),
+		wal.CheckVersion(dir.FS, dir.Join(logDir)),
+		dlq.CheckVersion(dir.FS, cfg.DeadLetterDirectory()),
+	)
+	if err != nil {
+		return OpenError("data directory "+dir.Path, err)
+	}
+	return nil
+}
+
+// lock locks the data directory. It checks the version first, because even the lock is a file.
+func (s *Storage) lock() (err error) {
+	if err := CheckVersion(s.cfg, s.host); err != nil {
+		return err
+	}
 	if s.Lock, err = s.Dir.Lock(); err != nil {
 		return OpenError("data directory", err)
+	}
+	return nil
+}
+
+// Claim locks the data directory, and finds out how the last process left it. Call Unlock even after an error.
+func (s *Storage) Claim() (err error) {
+	if err = s.lock(); err != nil {
+		return err
 	}
 	if err = backup.CheckFinished(s.Dir); err != nil {
 		return err
@@ -88,8 +117,8 @@ func (s *Storage) Claim() (err error) {
 // from a newer version.
 func (s *Storage) fatalDisk(err error) {
 	code := datadir.ExitDisk
-	if isTooNew(err) {
-		code = datadir.ExitTooNew
+	if isOtherVersion(err) {
+		code = datadir.ExitVersion
 	}
 	s.fatal(code, err)
 }

@@ -22,18 +22,19 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/formats"
 	"penstock/internal/testkit/systems"
 )
 
 // stranger is an attacker who reaches the node ports. It knows the cluster's id, its name and every format, but has no
-// key. It also speaks version 1, which had no keys and was open to each of these attacks.
+// key. It also claims version 1, in the hope that this needs no key.
 type stranger struct {
 	cluster []byte
 	name    string
 	from    string // the node id that it claims
 }
 
-var versions = []byte{1, 2}
+var versions = []byte{1, formats.Version}
 
 // The kinds of a connection between nodes (docs/internals/format/cluster.md).
 const (

@@ -39,14 +39,38 @@ type Bucket struct {
 }
 
 // Open checks that the store honours conditional writes, and returns ErrUnsuited or ErrRefused otherwise. It
-// waits for an unreachable store until ctx ends.
+// waits for an unreachable store until ctx ends. For the log of another version it returns ErrTooNew or
+// formats.ErrTooOld, and writes nothing.
 func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logger) (*Bucket, error) {
 	b := &Bucket{store: store, metrics: metrics, logger: logger, warnings: rate.Sometimes{Interval: 10 * time.Second}, probing: true}
+	if err := b.checkVersion(ctx); err != nil {
+		return nil, err
+	}
 	if err := b.probe(ctx); err != nil {
 		return nil, fmt.Errorf("probe the store: %w", err)
 	}
 	b.probing = false
 	return b, nil
+}
+
+// checkVersion looks at the head, or at the first object if the head is lost. It leaves damage to Head.
+func (b *Bucket) checkVersion(ctx context.Context) error {
+	for _, object := range []struct{ key, magic string }{{headKey, headMagic}, {logKey(1), segmentMagic}} {
+		data, _, err := b.get(ctx, object.key)
+		if errors.Is(err, ErrNotFound) {
+			continue
+		}
+		if errors.Is(err, ErrRefused) {
+			return fmt.Errorf("%w (without the permission to list, S3 also rejects the read of a missing object)", err)
+		}
+		if err != nil {
+			return err
+		}
+		if _, err := unframe(object.key, object.magic, data); !errors.Is(err, ErrDamaged) {
+			return err
+		}
+	}
+	return nil
 }
 
 // attempt sends a request once, and returns the bytes that it moved.

@@ -7,6 +7,8 @@ import (
 	"hash/crc32"
 
 	"github.com/google/uuid"
+
+	"penstock/internal/formats"
 )
 
 // The keys of objects. The first part of a key is the object's kind.
@@ -29,7 +31,7 @@ const (
 	catalogMagic  = "PSbc"
 	segmentMagic  = "PSbl"
 	snapshotMagic = "PSbs"
-	formatVersion = 1
+	formatVersion = formats.Version
 	frameBytes    = 12
 )
 
@@ -55,8 +57,13 @@ func unframe(key, magic string, b []byte) (body []byte, err error) {
 		return nil, damaged("%s does not begin with %s", key, magic)
 	case crc32.Checksum(b[:end], castagnoli) != le.Uint32(b[end:]):
 		return nil, damaged("%s has a wrong checksum", key)
-	case le.Uint32(b[4:]) != formatVersion:
-		return nil, fmt.Errorf("%w: %s has version %d, and this program reads %d", ErrTooNew, key, le.Uint32(b[4:]), formatVersion)
+	}
+	version := le.Uint32(b[4:])
+	if err := formats.RejectOld("the log in the bucket", version); err != nil {
+		return nil, err
+	}
+	if version != formatVersion {
+		return nil, fmt.Errorf("%w: %s has version %d, and this program reads %d", ErrTooNew, key, version, formatVersion)
 	}
 	return b[8:end], nil
 }

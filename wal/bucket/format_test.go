@@ -10,14 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var update = flag.Bool("update", false, "write the fixtures of a new format version")
+var update = flag.Bool("update", false, "rewrite the fixtures; only before the first release")
 
 var sampleSegment = segment{cluster: uuid.UUID{1}, epoch: 2, number: 9, entries: []Entry{
 	{Index: 5, Term: 2 << 16, Type: 1, Data: []byte{}}, {Index: 6, Term: 2 << 16, Data: []byte("command")},
 }}
 
 func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, decode func([]byte) (T, error)) {
-	path := "testdata/" + name + ".v1"
+	path := "testdata/" + name + ".bin"
 	if *update {
 		require.NoError(t, os.WriteFile(path, encoded, 0o644))
 	}

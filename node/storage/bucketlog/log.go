@@ -10,6 +10,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
+	"penstock/internal/formats"
 	"penstock/wal/bucket"
 )
 
@@ -98,8 +99,8 @@ func WithExitCode(err error) error {
 		return &datadir.ExitError{Code: datadir.ExitFenced, Err: fmt.Errorf("%w; start this node again, and it becomes a standby", err)}
 	case errors.Is(err, bucket.ErrDamaged):
 		return &datadir.ExitError{Code: datadir.ExitDamage, Err: err}
-	case errors.Is(err, bucket.ErrTooNew):
-		return &datadir.ExitError{Code: datadir.ExitTooNew, Err: err}
+	case errors.Is(err, bucket.ErrTooNew), errors.Is(err, formats.ErrTooOld):
+		return &datadir.ExitError{Code: datadir.ExitVersion, Err: err}
 	case errors.Is(err, bucket.ErrClosed): // the node stopped while the bucket was away
 		return &datadir.ExitError{Code: datadir.ExitDrainFailed, Err: err}
 	}

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"io"
 	"os"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"penstock/internal/formats"
 )
 
 type content struct {
@@ -44,7 +47,7 @@ func (c content) encode(t require.TestingT) []byte {
 }
 
 func fixture(t testing.TB) ([]byte, content) {
-	b, err := os.ReadFile("../testdata/v1.backup")
+	b, err := os.ReadFile("../testdata/orders.backup")
 	require.NoError(t, err)
 	c, err := decode(b)
 	require.NoError(t, err)
@@ -53,7 +56,7 @@ func fixture(t testing.TB) ([]byte, content) {
 
 func TestFixtureIsWrittenByteForByte(t *testing.T) {
 	b, c := fixture(t)
-	require.Len(t, c.entries, 5)
+	require.Len(t, c.entries, int(c.header.Index-c.header.Base))
 	require.Equal(t, b, c.encode(t))
 }
 
@@ -93,6 +96,9 @@ func TestEveryCutAndEveryChangedByteIsDetected(t *testing.T) {
 		changed[i] ^= 1 << (i % 8)
 		if i >= len(magic) && i < len(magic)+4 {
 			want = ErrTooNew
+			if binary.LittleEndian.Uint32(changed[len(magic):]) < version {
+				want = formats.ErrTooOld
+			}
 		}
 		_, err = decode(changed)
 		require.ErrorIs(t, err, want, "change at %d", i)

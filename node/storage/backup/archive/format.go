@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"time"
+
+	"penstock/internal/formats"
 )
 
 // A backup is a preamble and a sequence of frames. Integers are little-endian.
@@ -28,7 +30,7 @@ import (
 // The CRC covers kind, length and payload.
 const (
 	magic   = "PNSTBKUP"
-	version = 1
+	version = formats.Version
 
 	kindHeader = 'H'
 	kindState  = 'S'

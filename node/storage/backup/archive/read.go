@@ -12,6 +12,8 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+
+	"penstock/internal/formats"
 )
 
 // Reader reads one backup: first the state with Read, then the log with Entries. It is not safe for concurrent use.
@@ -29,7 +31,7 @@ type Reader struct {
 	payload []byte
 }
 
-// NewReader reads the header of a backup.
+// NewReader reads the header of a backup. It returns ErrTooNew or formats.ErrTooOld for one of another version.
 func NewReader(in io.Reader) (*Reader, error) {
 	r := &Reader{in: bufio.NewReader(in), sum: sha256.New()}
 	preamble, err := r.take(nil, len(magic)+4)
@@ -39,8 +41,12 @@ func NewReader(in io.Reader) (*Reader, error) {
 	if string(preamble[:len(magic)]) != magic {
 		return nil, r.damaged("it does not start with %q; is it compressed or encrypted?", magic)
 	}
-	if v := binary.LittleEndian.Uint32(preamble[len(magic):]); v != version {
-		return nil, fmt.Errorf("%w: it has format %d, and this version reads %d", ErrTooNew, v, version)
+	found := binary.LittleEndian.Uint32(preamble[len(magic):])
+	if err := formats.RejectOld("the backup", found); err != nil {
+		return nil, err
+	}
+	if found != version {
+		return nil, fmt.Errorf("%w: it has format %d, and this version reads %d", ErrTooNew, found, version)
 	}
 	r.sum.Write(preamble)
 	if err := r.expect(kindHeader); err != nil {

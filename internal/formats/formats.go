@@ -1,0 +1,28 @@
+// Package formats has the version that the outermost formats share: the log's files, a node's identity, the marker of
+// a bucket's cache, the dead-letter volume, backups, the objects in a bucket, gossip, and connections between nodes.
+// Every other format lies inside or beside one of these. So this one number keeps a node away from the data and the
+// nodes of an incompatible build.
+package formats
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Version is the version of the outermost formats. Until the first release, raise it with every change that makes
+// stored or exchanged bytes incompatible. After that it stays, and changes need a feature level (CONTRIBUTING.md).
+const Version = 3
+
+// ErrTooOld means that data is intact, but has a version below Version. No release reads it.
+var ErrTooOld = errors.New("was written by a build before 0.3.0")
+
+// RejectOld returns an error that wraps ErrTooOld if found is the version of an earlier build, and nil otherwise. No
+// build wrote version 0. name is the subject of the message, such as a path. The caller must not have changed the data.
+func RejectOld(name string, found uint32) error {
+	if found == 0 || found >= Version {
+		return nil
+	}
+	return fmt.Errorf("%s %w (format %d, this program reads %d) and was left unchanged: use it with the build that wrote it, "+
+		"and give this one empty directories or an unused bucket prefix (docs/operate/upgrade.md#builds-before-030)",
+		name, ErrTooOld, found, Version)
+}
