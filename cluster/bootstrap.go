@@ -105,7 +105,7 @@ func canonicalAddr(addr string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// otherSeeds describes how a peer's seeds differ from ours. Older versions do not send their list.
+// otherSeeds describes how a peer's seeds differ from ours. A peer that has a cluster does not send its list.
 func otherSeeds(ours, theirs []string) string {
 	if len(theirs) == 0 {
 		return "was given other seeds"

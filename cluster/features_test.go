@@ -8,7 +8,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
 )
@@ -70,10 +69,26 @@ func TestAMemberThatStoppedBeforeTheLeaderStartedAllowsNoLevel(t *testing.T) {
 }
 
 func TestGossipCannotChangeTheFeatureLevelOfAMember(t *testing.T) {
-	forged := func(level uint32) gossip.Node { return gossip.Node{Meta: gossip.Meta{FeatureMax: level}} }
-	require.EqualValues(t, 2, featureMaxOf(replica.Peer{FeatureMax: 2}, forged(9)))
-	require.EqualValues(t, 4, featureMaxOf(replica.Peer{FeatureMax: 4}, forged(1)))
-	require.EqualValues(t, 3, featureMaxOf(replica.Peer{}, forged(9)), "an older version")
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.FeatureMax = 9
+		}
+		startAll(nodes)
+		commit(t, "all three have met", nodes...)
+		observer := nodes[0].c
+		eventually(t, busyPatience, func() bool {
+			gossiped, _ := observer.gossip.node("n2")
+			return gossiped.FeatureMax == 9
+		}, "n1 has the gossip of n2")
+
+		hello, _ := observer.replica.Peers.Get("n2")
+		hello.FeatureMax = 2
+		require.NoError(t, observer.replica.Peers.UpdateFirstHand(hello))
+		members := observer.Members()
+		require.EqualValues(t, 2, members[slices.IndexFunc(members, func(m Member) bool { return m.ID == "n2" })].FeatureMax)
+	})
 }
 
 func TestARemovedNodeKeepsItsLevelAndLosesItsRights(t *testing.T) {

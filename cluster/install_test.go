@@ -442,13 +442,6 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		require.NoError(t, b.log.Reset(label, 2))
 		complete(t, b)
 	})
-	t.Run("after an older version has restored the state first", func(t *testing.T) {
-		b := begin(t)
-		_, err := b.receive(t, label, 2, state, 2)
-		require.NoError(t, err)
-		require.NoError(t, b.sm.Restore(bytes.NewReader(stateBytes(state, 2)[snapshot.StateHeaderLen:])))
-		complete(t, b)
-	})
 	t.Run("before the marker moves on", func(t *testing.T) {
 		b := begin(t)
 		_, err := b.receive(t, label, 2, state, 2)

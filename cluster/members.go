@@ -84,7 +84,9 @@ func (c *Cluster) Members() []Member {
 		g, gossiped := c.gossip.node(m.ID)
 		m.NodeInfo, m.Down = told(g), gossiped && g.State != gossip.Alive
 		current, _ := c.replica.Peers.Get(m.ID) // during a replacement, the new voter id runs the node's binary
-		m.FeatureMax = featureMaxOf(current, g)
+		// The level comes from the hello, because gossip needs no certificate. A forged level would make the leader
+		// enable commands that stop the node.
+		m.FeatureMax = current.FeatureMax
 		if m.ID == c.cfg.NodeID {
 			m.NodeInfo = c.cfg.NodeInfo // a cluster of one may not gossip
 		}

@@ -80,10 +80,7 @@ func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 	if !ok || p.Raft == "" {
 		return fmt.Errorf("%w: node %s has not said hello yet; start it with this cluster's seeds", ErrRefused, id)
 	}
-	if err := t.cfg.checkFeatureLevel(p); err != nil {
-		return err
-	}
-	return t.understood(servers, t.currentVoter(id))
+	return t.cfg.checkFeatureLevel(p)
 }
 
 // upToDate refuses a node that is in doubt, lacks needed entries, or lags far behind.

@@ -106,7 +106,7 @@ func (n *network) self() replica.Peer {
 	id := n.replica.Identity.Get()
 	return replica.Peer{
 		ID: id.NodeID, Directory: id.Directory, Incarnation: id.Incarnation,
-		Voter: id.Voter, NewVoter: id.NewVoter, KnowsVoterIDs: true, FeatureMax: n.cfg.FeatureMax,
+		Voter: id.Voter, NewVoter: id.NewVoter, FeatureMax: n.cfg.FeatureMax,
 		Raft: n.raftAddr, Gossip: n.gossipAddr, HTTP: n.cfg.HTTPAdvertise,
 	}
 }

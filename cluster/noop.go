@@ -41,7 +41,7 @@ func (c *Cluster) ChangeIsNoop(ctx context.Context, change, id string) (noop boo
 		return false, fmt.Errorf("encode member change: %w", err)
 	}
 	b, err := c.net.client.Call(peer.WithGrant(ctx, nil), peer.LaneControl, leader, methodIsNoop, body)
-	if err != nil || len(b) == 0 || b[0] != 1 { // a leader of an earlier version does not know the question
+	if err != nil || len(b) == 0 || b[0] != 1 {
 		return false, nil
 	}
 	return true, decodeChange(b[1:])

@@ -7,7 +7,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/cluster/peer"
 	"penstock/internal/loop"
 )
 
@@ -158,9 +157,6 @@ func (t *leaderTerm) planAdmission(servers []raft.Server, s seat, id string) ([]
 	if t.inContact(s.oldest()) || t.inContact(s.newest()) {
 		return nil, fmt.Errorf("%s asks to be admitted, but the node has just answered under another voter id", id)
 	}
-	if err := t.understood(servers, id); err != nil {
-		return nil, err
-	}
 	if err := t.cfg.checkFeatureLevel(p); err != nil {
 		return nil, err
 	}
@@ -170,20 +166,6 @@ func (t *leaderTerm) planAdmission(servers []raft.Server, s seat, id string) ([]
 		return []memberChange{add}, nil
 	}
 	return []memberChange{{Op: opRemove, ID: s.newest()}, add}, nil
-}
-
-// understood refuses a tagged voter id while another member may run a version that knows only bare names.
-func (t *leaderTerm) understood(servers []raft.Server, id string) error {
-	if id == peer.NameOf(id) {
-		return nil
-	}
-	for _, s := range seatsOf(servers) {
-		name := s.name()
-		if p, _ := t.replica.Peers.Get(name); name != t.cfg.NodeID && p.Voter == "" && !p.KnowsVoterIDs {
-			return fmt.Errorf("%w: member %s was last seen with a version that has no voter ids; upgrade or remove it", ErrRefused, name)
-		}
-	}
-	return nil
 }
 
 // planSwap moves the vote of a seat to the node's current id. The old id loses it first: with both as voters, the

@@ -392,21 +392,6 @@ func TestVoterIDNeverGetsASecondVoteStore(t *testing.T) {
 	}
 }
 
-func TestVoterIDIsKeptFromOlderVersions(t *testing.T) {
-	t.Parallel()
-	r, err := newTestNode(t, "n1").openReplica(vfs.OS)
-	require.NoError(t, err)
-
-	leader := &leaderTerm{base: &base{cfg: Config{NodeID: "n1"}, replica: r}}
-	conf, _ := r.Peers.Configuration()
-	for _, name := range []string{"n2", "n3"} {
-		require.NoError(t, leader.understood(conf.Servers, "n4"))
-		require.ErrorContains(t, leader.understood(conf.Servers, peer.NewVoterID("n4")), "member "+name)
-		require.NoError(t, r.Peers.UpdateFirstHand(replica.Peer{ID: name, Directory: fixedID(1), KnowsVoterIDs: true}))
-	}
-	require.NoError(t, leader.understood(conf.Servers, peer.NewVoterID("n4")))
-}
-
 // A certificate proves the name in a hello. That must not open a way to the seat of another name.
 func TestVoterIDOfAnotherNodeIsRefused(t *testing.T) {
 	t.Parallel()

@@ -21,23 +21,23 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindDiscard:       {rule: apply((*state).discard), routine: true},
 	command.KindYield:         {rule: apply((*state).yield), routine: true},
 	command.KindHandover:      {rule: apply((*state).handover)},
-	command.KindDedupBound:    {rule: apply((*state).boundDedup), needs: feature{level: levelDedupBound, name: "the dedup bound"}},
-	command.KindJobStart:      {rule: apply((*state).startJob), needs: feature{level: 4, name: "a replay job"}},
-	command.KindJobControl:    {rule: apply((*state).controlJob), needs: feature{level: 4, name: "a replay job"}},
-	command.KindJobProgress:   {rule: apply((*state).advanceJob), needs: feature{level: 4, name: "a replay job"}, heavy: true, routine: true},
-	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), needs: feature{level: 4, name: "a batch of a source"}, routine: true},
-	command.KindSourceForget:  {rule: apply((*state).forgetSource), needs: feature{level: 4, name: "the cleanup of a source"}},
-	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), needs: feature{level: 4, name: "filtering"}, heavy: true, routine: true},
-	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes), needs: feature{level: 5, name: "the list of removed nodes"}},
-	command.KindSourceGap:     {rule: apply((*state).openGap), needs: feature{level: 5, name: "the gap of a source"}},
-	command.KindGapDecision:   {rule: apply((*state).decideGap), needs: feature{level: 5, name: "the gap of a source"}},
-	command.KindPurge:         {rule: apply((*state).purge), needs: feature{level: LevelQueues, name: "the purge of a queue"}},
+	command.KindDedupBound:    {rule: apply((*state).boundDedup)},
+	command.KindJobStart:      {rule: apply((*state).startJob)},
+	command.KindJobControl:    {rule: apply((*state).controlJob)},
+	command.KindJobProgress:   {rule: apply((*state).advanceJob), heavy: true, routine: true},
+	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), routine: true},
+	command.KindSourceForget:  {rule: apply((*state).forgetSource)},
+	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), heavy: true, routine: true},
+	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes)},
+	command.KindSourceGap:     {rule: apply((*state).openGap)},
+	command.KindGapDecision:   {rule: apply((*state).decideGap)},
+	command.KindPurge:         {rule: apply((*state).purge)},
 }
 
 // commandDef says how the state machine treats one kind of command.
 type commandDef struct {
 	rule
-	needs feature // zero for the commands of level 1; never changes after a release
+	needs feature // zero for the commands of firstLevel; never changes after a release
 	heavy bool    // the command's size counts towards the next checkpoint
 	// routine commands come with the traffic. Any other counts as a change of the setup, and wakes every emitter.
 	routine bool

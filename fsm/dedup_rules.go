@@ -62,15 +62,13 @@ func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
 }
 
 // openGeneration ensures that the last generation accepts keys. A generation is closed when it spans 1/16 of
-// the window or holds 1/16 of the allowed keys, so that keys can be dropped in small steps. With a
-// cluster-wide bound, it is also closed when it holds 1/16 of the channel's current keys.
+// the window, or holds 1/16 of the channel's allowed or current keys, so that keys can be dropped in small steps.
 func (s *state) openGeneration(c *channel) {
 	d, limit := &c.dedup, &c.spec.Dedup
 	if n := len(d.generations); n > 0 && !d.closed {
 		g := &d.generations[n-1]
-		most := s.maxKeys(limit)
-		full := most > 0 && g.keys >= max(most/windowParts, 1) ||
-			s.dedupBound > 0 && g.keys >= max(d.keys/windowParts, leastGeneration)
+		most := uint64(max(limit.MaxKeys, 0))
+		full := most > 0 && g.keys >= max(most/windowParts, 1) || g.keys >= max(d.keys/windowParts, leastGeneration)
 		d.closed = full || s.stamp-g.from >= max(int64(limit.Window)/windowParts, 1)
 	}
 	if len(d.generations) == 0 || d.closed {
@@ -101,51 +99,10 @@ func (s *state) dropGeneration(c *channel) {
 	if d.generations = d.generations[1:]; len(d.generations) == 0 {
 		d.closed = false
 	}
-	if s.dedupBound > 0 {
-		d.shortened = g.to
-	}
+	d.shortened = g.to
 	d.shrink()
 	s.countDedup(c)
 	s.mark(c.rowGenerations)
-}
-
-// unboundedKeys limits a channel without max_keys until the cluster-wide bound is set, so that a partly
-// upgraded cluster cannot run out of memory. It was the default in the first release.
-const unboundedKeys = 10_000_000
-
-// maxKeys returns a channel's limit on ids, or 0 if only the cluster-wide bound applies.
-func (s *state) maxKeys(d *spec.Dedup) uint64 {
-	if d.MaxKeys <= 0 && s.dedupBound == 0 {
-		return unboundedKeys
-	}
-	return uint64(max(d.MaxKeys, 0))
-}
-
-// makeRoom makes room for a request's keys, or returns false if the request must be rejected. The rules here
-// apply until the first dedup-bound command.
-func (s *state) makeRoom(c *channel, req *event.Request) bool {
-	if s.dedupBound > 0 {
-		return s.admitKeys(c, req)
-	}
-	limit := &c.spec.Dedup
-	s.expireDedup(c)
-	d := &c.dedup
-	most := s.maxKeys(limit)
-	if most == 0 || d.keys+uint64(req.Len()) <= most {
-		return true
-	}
-	fresh := d.fresh(req)
-	if fresh == 0 || d.keys+fresh <= most {
-		return true
-	}
-	if limit.OnFull != spec.OnFullShorten {
-		return false
-	}
-	for len(d.generations) > 0 && d.keys+fresh > most {
-		d.shortened = d.generations[0].to
-		s.dropGeneration(c)
-	}
-	return true
 }
 
 // dedups reports whether the channel remembers producer ids at all.

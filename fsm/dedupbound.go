@@ -12,9 +12,6 @@ import (
 
 // This file bounds the memory used by the producer ids of all channels together.
 //
-// The bound applies from the first dedup-bound command in the log. Until then the rules of the first release
-// apply exactly, so that different releases compute the same state.
-//
 //   - Channels with on_full: refuse keep their ids for the whole window. Together they may use 7/8 of the
 //     bound. Each may use 7/8 of the part of that share left by the others. So a flood on one channel leaves
 //     room for the rest.
@@ -196,14 +193,14 @@ func (s *state) fitDedup() {
 	}
 	clear(s.crowded)
 	s.crowded = s.crowded[:0]
-	for s.dedupBound > 0 && s.remembered.bytes > s.dedupBound && len(s.remembered.yielding) > 0 {
+	for s.remembered.bytes > s.dedupBound && len(s.remembered.yielding) > 0 {
 		s.dropGeneration(s.remembered.yielding[0])
 	}
 }
 
 // lengthenDedup records, before a window grows, that ids older than the current window are already gone.
 func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
-	if s.dedupBound > 0 && c.seq > 0 && want.Dedup.Window > c.spec.Dedup.Window {
+	if c.seq > 0 && want.Dedup.Window > c.spec.Dedup.Window {
 		c.dedup.shortened = max(c.dedup.shortened, s.stamp-int64(c.spec.Dedup.Window))
 		s.mark(c.rowGenerations)
 	}
@@ -212,7 +209,7 @@ func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 // fitRefusing trims a channel that has just switched to on_full: refuse to its limit. The full window is
 // guaranteed only for ids that arrive after the switch.
 func (s *state) fitRefusing(c *channel) {
-	for s.dedupBound > 0 && c.held.refuse && c.held.bytes > s.refusingLimit(c) {
+	for c.held.refuse && c.held.bytes > s.refusingLimit(c) {
 		s.dropGeneration(c)
 	}
 }
@@ -220,8 +217,6 @@ func (s *state) fitRefusing(c *channel) {
 // boundDedup sets the bound, unless channels with on_full: refuse would have to forget ids.
 func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	switch {
-	case s.feature < levelDedupBound:
-		return command.PlainResult{Status: command.NotEnabled, Message: "a member may run a release that does not know this bound"}
 	case b.Bytes < MinDedupBound || b.Bytes > MaxDedupBound:
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("%d bytes: want %d to %d", b.Bytes, MinDedupBound, MaxDedupBound)}
 	case s.remembered.refusing > b.Bytes/8*7:
@@ -241,7 +236,7 @@ const rowDedupBound = string(rune(tableBounds)) + "dedup"
 //	key    "dedup"
 //	value  bytes n
 func appendBound(dst []byte, s *state, _ rowID) ([]byte, bool) {
-	return wire.AppendUint(dst, s.dedupBound), s.dedupBound > 0
+	return wire.AppendUint(dst, s.dedupBound), true
 }
 
 func readBound(s *state, id rowID, r *wire.Reader) {
@@ -256,7 +251,7 @@ func readBound(s *state, id rowID, r *wire.Reader) {
 type DedupInfo struct {
 	Bytes    uint64
 	Refusing uint64 // the part used by channels with on_full: refuse
-	Bound    uint64 // 0 before the cluster has one
+	Bound    uint64
 }
 
 // Dedup returns the memory use and limit for the ids of all channels.
@@ -270,7 +265,7 @@ func (s *state) dedupFull(c *channel) (full float64) {
 	if most := c.spec.Dedup.MaxKeys; most > 0 {
 		full = float64(c.dedup.keys) / float64(most)
 	}
-	if s.dedupBound > 0 && c.held.refuse {
+	if c.held.refuse {
 		full = max(full, float64(c.held.bytes)/float64(max(s.refusingLimit(c), 1)))
 	}
 	return min(full, 1)

@@ -15,14 +15,12 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// F12: under steady traffic, an id is recognised until the very end of its window, with and without a bound. With one
+// F12: under steady traffic, an id is recognised until the very end of its window, with any bound. With one
 // generation too few, the machine would forget it after fifteen sixteenths of the window.
 func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
-	for _, bound := range []uint64{0, MinDedupBound} {
+	for _, bound := range []uint64{DefaultDedupBound, MinDedupBound} {
 		r := newHarness(t)
-		if bound > 0 {
-			r.bound(bound)
-		}
+		r.bound(bound)
 		c := channelOf("c")
 		c.Dedup.Window = spec.Duration(160 * second)
 		r.put(c)
@@ -36,9 +34,8 @@ func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
 	}
 }
 
-// bound raises the feature level and bounds the ids of all channels.
+// bound bounds the ids of all channels.
 func (r *harness) bound(bytes uint64) command.PlainResult {
-	r.apply(command.Feature{Level: levelDedupBound})
 	res, err := command.DecodePlainResult(r.apply(command.DedupBound{Bytes: bytes})[0])
 	require.NoError(r.t, err)
 	return res
@@ -121,9 +118,7 @@ func TestIndexDistinguishesAllChunksAtTheLargestBound(t *testing.T) {
 
 func TestBoundThatWouldBreakADedupPromiseIsRefused(t *testing.T) {
 	r := newHarness(t)
-	res, err := command.DecodePlainResult(r.apply(command.DedupBound{Bytes: MinDedupBound})[0])
-	require.NoError(t, err)
-	require.Equal(t, command.NotEnabled, res.Status, "a member may not know the command")
+	require.EqualValues(t, DefaultDedupBound, r.m.Dedup().Bound)
 	require.Equal(t, command.Malformed, r.bound(MinDedupBound-1).Status)
 	require.Equal(t, command.OK, r.bound(8*MinDedupBound).Status)
 	r.put(exactly("exact"))
@@ -277,7 +272,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 			r.put(anyChannel(chance, names[i]))
 		}
 		if chance.IntN(2) == 0 {
-			r.anyRequests(chance, names, model, 6) // before there is a bound
+			r.anyRequests(chance, names, model, 6) // with the default bound
 		}
 		other := installSnapshot(t, r.m)
 		behind := int(r.index)
@@ -342,9 +337,8 @@ func (r *harness) anyRequests(chance *rand.Rand, names []string, model boundMode
 		for i, raw := range r.apply(commands...) {
 			r.checkTaken(model, to[i], sent[i], raw)
 		}
-		if info := r.m.Dedup(); info.Bound > 0 {
-			require.LessOrEqual(r.t, info.Bytes, info.Bound)
-		}
+		info := r.m.Dedup()
+		require.LessOrEqual(r.t, info.Bytes, info.Bound)
 	}
 }
 
@@ -366,7 +360,7 @@ func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw
 		if dup[uint32(i)] {
 			continue
 		}
-		if at, ok := last[id]; ok && r.m.Dedup().Bound > 0 {
+		if at, ok := last[id]; ok {
 			require.GreaterOrEqual(r.t, r.stamp-at, model.shown[channel], "id %s of %s was taken twice within the shown window", id, channel)
 		}
 		last[id] = r.stamp

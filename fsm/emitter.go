@@ -19,7 +19,7 @@ type emitter struct {
 	spec  spec.Emitter
 
 	placement
-	pausedAt int64 // stamp; 0 if it is running, or was paused below LevelWaits
+	pausedAt int64 // stamp; 0 if it is running
 	start    uint64
 
 	resolvedSet

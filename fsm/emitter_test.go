@@ -178,6 +178,21 @@ func TestMalformedReportsChangeNothing(t *testing.T) {
 
 func TestReportsAreBoundedByTheWindow(t *testing.T) {
 	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
+	e := r.m.mu.state.emitter(r.emitter("c", 0).EmitterRef)
+	e.cut = 2 * Window // as after so many events
+	valid := func(seq uint64) bool {
+		return e.validOutcome(&command.Outcome{First: seq, Last: seq, Kind: delivery.Delivered})
+	}
+	require.True(t, valid(Window))
+	require.False(t, valid(Window+1))
+	e.low++
+	require.True(t, valid(Window+1))
+}
+
+func TestReportsOutOfOrderLeaveNoRowsOnceTheGapIsResolved(t *testing.T) {
+	const far = 1 << 16
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0))
 	c.Dedup.Window = 0
 	r.put(c)
@@ -186,13 +201,12 @@ func TestReportsAreBoundedByTheWindow(t *testing.T) {
 		r.send("c", ids...)
 	}
 	e := r.own(r.emitter("c", 0))
-	require.Equal(t, command.OK, r.report(e, command.Outcome{First: Window, Last: Window, Kind: delivery.Delivered}))
-	require.Equal(t, command.Malformed, r.report(e, command.Outcome{First: Window + 1, Last: Window + 1, Kind: delivery.Delivered}))
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: far, Last: far, Kind: delivery.Delivered}))
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
-	require.Equal(t, command.OK, r.report(e, command.Outcome{First: Window + 1, Last: Window + 1, Kind: delivery.Delivered}))
-	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: Window - 1, Kind: delivery.Delivered}))
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: far + 1, Last: far + 1, Kind: delivery.Delivered}))
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: far - 1, Kind: delivery.Delivered}))
 	e = r.emitter("c", 0)
-	require.EqualValues(t, Window+1, e.LowWater)
+	require.EqualValues(t, far+1, e.LowWater)
 	s := r.m.mu.state.emitter(e.EmitterRef)
 	require.Empty(t, s.blocks, "fully resolved blocks are dropped")
 	require.Len(t, s.batches.chunks, 1)

@@ -7,54 +7,18 @@ import (
 	"penstock/internal/spec"
 )
 
-// FeatureLevel is the highest feature level this binary knows. All features of one release share a level.
-const FeatureLevel = 5
+// firstLevel is the feature level of the first release, and of a new cluster. It needs no gate.
+const firstLevel = 1
 
-const (
-	levelDedupBound = 2
-	levelForks      = 3
-)
+// releaseLevel is the FeatureLevel of this release.
+const releaseLevel = firstLevel
 
-// LevelWaits is the feature level from which outcomes may have a command.Wait, the window is wide, and a pause
-// extends retry budgets. Nobody requests these, so they have no line in features: owners check the level.
-const LevelWaits = 4
-
-// LevelSelection is the feature level from which any failure of a filter makes poison, a replay can close poison as
-// filtered, and a job can ignore the filter. Owners check the level.
-const LevelSelection = 5
-
-// LevelGroups is the feature level from which dead letters have a fingerprint, and a job may have a command.Group.
-const LevelGroups = 5
-
-// LevelQueues is the feature level from which an emitter may be a queue, and an event may be addressed to one.
-const LevelQueues = 5
-
-// features lists the additions to the spec since level 1 (DESIGN 4.16). A new command has its level in commands.go.
+// features lists the additions to the spec since firstLevel (DESIGN 4.16). A new command has its level in commands.go.
 // A released line never changes, because every version must apply an old log in the same way.
 //
 // The state has no lines of its own. Only a feature may write a new table or row format, so the
-// state stays readable for older versions until the level rises. Fork works outside the log, so it raises the
-// level itself.
-var features = []feature{
-	{level: 3, name: "webhook.tls", key: "emitters.webhook.tls"},
-	{level: 3, name: "a reference in webhook.url", value: (*spec.Channel).HasReferenceInURL},
-	{level: 4, name: "a plugin emitter", key: "emitters.plugin"},
-	{level: 4, name: "schemas", key: "schemas"},
-	{level: 4, name: "rate", key: "emitters.rate"},
-	{level: 4, name: "key_from", key: "key_from"},
-	{level: 4, name: "on_missing_key", key: "on_missing_key"},
-	{level: 4, name: "inbound", key: "inbound"},
-	{level: 4, name: "sources", key: "sources"},
-	{level: 4, name: "types at an emitter", key: "emitters.types"},
-	{level: 4, name: "filter", key: "emitters.filter"},
-	{level: 4, name: "draining", key: "emitters.draining"},
-	{level: 5, name: "split", key: "split"},
-	{level: 5, name: "type_from", key: "type_from"},
-	{level: 5, name: "webhook.mode", key: "emitters.webhook.mode"},
-	{level: 5, name: "inbound.hmac.timestamp_prefix", key: "inbound.hmac.timestamp_prefix"},
-	{level: 5, name: "inbound.hmac.timestamp_format", key: "inbound.hmac.timestamp_format"},
-	{level: LevelQueues, name: "a queue", key: "emitters.queue"},
-}
+// state stays readable for older versions until the level rises.
+var features = []feature{}
 
 // feature has exactly one of key and value, or neither in the line of a command.
 type feature struct {
@@ -103,7 +67,7 @@ func (f feature) usedByPut(b []byte) bool {
 	if f.value == nil {
 		return f.key != "" && spec.HasKey(stored, f.key)
 	}
-	channel, err := spec.ParseStored(stored)
+	channel, err := spec.ParseJSON(stored)
 	return err == nil && f.value(&channel)
 }
 
@@ -115,7 +79,7 @@ func (s *state) parseSpec(stored []byte) (spec.Channel, error) {
 			return spec.Channel{}, f.refusal(s.feature)
 		}
 	}
-	return spec.ParseStored(stored)
+	return spec.ParseJSON(stored)
 }
 
 // raiseFeature raises the feature level. A level unknown to this binary is a fatal error.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"reflect"
 	"slices"
@@ -14,16 +15,17 @@ import (
 	"penstock/internal/spec"
 )
 
-// An older node finds an unknown key malformed, so this one must do the same while older nodes may exist.
-func TestWebhookTLSIsMalformedBelowItsFeatureLevel(t *testing.T) {
-	for _, value := range []string{`{"ca":"${env:A}"}`, `{}`, `null`} {
-		put := command.ChannelPut{Spec: []byte(`{"name":"c","emitters":[{"name":"e","kind":"webhook","webhook":{"tls":` + value + `}}]}`)}
-		r := newHarness(t)
-		r.apply(command.Feature{Level: 2})
-		require.Equal(t, command.Malformed, r.putWith(put).Status)
-		r.apply(command.Feature{Level: 3})
-		require.Equal(t, command.OK, r.putWith(put).Status)
+// withNextLevel adds a command, a key and a value at a level that this binary does not have.
+func withNextLevel(t *testing.T) (next uint64) {
+	next = FeatureLevel + 1
+	released, purge := features, commands[command.KindPurge]
+	t.Cleanup(func() { features, commands[command.KindPurge] = released, purge })
+	commands[command.KindPurge].needs = feature{level: next, name: "a purge"}
+	features = []feature{
+		{level: next, name: "webhook.tls", key: "emitters.webhook.tls"},
+		{level: next, name: "the type next", value: func(c *spec.Channel) bool { return c.Type == "next" }},
 	}
+	return next
 }
 
 func putWebhook(fields string) command.ChannelPut {
@@ -31,31 +33,42 @@ func putWebhook(fields string) command.ChannelPut {
 		{"name":"e","kind":"webhook","webhook":{` + fields + `}}]}`)}
 }
 
-func TestFeaturesAreRefusedBelowTheirLevel(t *testing.T) {
+var putNewValue = command.ChannelPut{Spec: []byte(`{"name":"c","type":"next"}`)}
+
+// An older node finds an unknown key malformed, so this one must do the same while older nodes may exist.
+func TestNewKeyIsMalformedBelowItsFeatureLevel(t *testing.T) {
+	next := withNextLevel(t)
+	for _, value := range []string{`{"ca":"${env:A}"}`, `{}`, `null`} {
+		r, put := newHarness(t), putWebhook(`"tls":`+value)
+		require.Equal(t, command.Malformed, r.putWith(put).Status)
+		r.m.mu.feature = next
+		require.Equal(t, command.OK, r.putWith(put).Status)
+	}
+}
+
+func TestFeaturesAreRejectedBelowTheirLevel(t *testing.T) {
+	next := withNextLevel(t)
 	for _, c := range []struct {
-		level uint64
-		use   command.Command
-		want  string
+		use  command.Command
+		name string
 	}{
-		{2, command.DedupBound{Bytes: 1 << 30}, "the dedup bound needs feature level 2, but the cluster is at level 1"},
-		{3, putWebhook(`"tls":{}`), "webhook.tls needs feature level 3"},
-		{5, putWebhook(`"mode":"structured"`), "webhook.mode needs feature level 5"},
-		{5, command.ChannelPut{Spec: []byte(`{"name":"c","split":"/"}`)}, "split needs feature level 5"},
-		{5, command.ChannelPut{Spec: []byte(`{"name":"c","inbound":{"hmac":{"timestamp_prefix":"t="}}}`)}, "timestamp_prefix needs feature level 5"},
-		{3, putWebhook(`"TLS":{}`), "webhook.tls needs feature level 3"},
-		{3, putWebhook(`"url":"https://x.example/${env:A}"`), "a reference in webhook.url needs feature level 3"},
+		{command.Purge{}, "a purge"},
+		{putWebhook(`"tls":{}`), "webhook.tls"},
+		{putWebhook(`"TLS":{}`), "webhook.tls"},
+		{putNewValue, "the type next"},
 	} {
-		r := newHarness(t)
-		require.NoError(t, r.m.CheckEnabled(command.Encode(putWebhook(`"headers":{"tls":"${env:A}"}`))))
-		r.apply(command.Feature{Level: c.level - 1})
-		require.ErrorContains(t, r.m.CheckEnabled(command.Encode(c.use)), c.want)
-		r.apply(command.Feature{Level: c.level})
-		require.NoError(t, r.m.CheckEnabled(command.Encode(c.use)))
+		m := newHarness(t).m
+		require.NoError(t, m.CheckEnabled(command.Encode(putWebhook(`"headers":{"tls":"${env:A}"}`))))
+		require.EqualError(t, m.CheckEnabled(command.Encode(c.use)),
+			fmt.Sprintf("%s needs feature level %d, but the cluster is at level %d", c.name, next, firstLevel))
+		m.mu.feature = next
+		require.NoError(t, m.CheckEnabled(command.Encode(c.use)))
 	}
 }
 
 func TestNewValueFromAnOlderLeaderIsAppliedAsOlderNodesDo(t *testing.T) {
-	require.Equal(t, command.OK, newHarness(t).putWith(putWebhook(`"url":"https://x.example/${env:A}"`)).Status)
+	withNextLevel(t)
+	require.Equal(t, command.OK, newHarness(t).putWith(putNewValue).Status)
 }
 
 func TestCheckEnabledOfEventsAllocatesNothing(t *testing.T) {
@@ -64,9 +77,10 @@ func TestCheckEnabledOfEventsAllocatesNothing(t *testing.T) {
 }
 
 func TestEveryNewCommandIsAFeature(t *testing.T) {
-	for kind := command.KindHandover + 1; kind <= command.LastKind; kind++ {
+	const lastOfFirstLevel = command.KindPurge // moves only until the first release
+	for kind := lastOfFirstLevel + 1; kind <= command.LastKind; kind++ {
 		f := commands[kind].needs
-		require.True(t, f.level > 1 && f.name != "", "give the command %s a feature level in commands.go", kind)
+		require.True(t, f.level > firstLevel && f.name != "", "give the command %s a feature level in commands.go", kind)
 		require.LessOrEqual(t, f.level, uint64(FeatureLevel), f.name)
 	}
 	for _, f := range features {
@@ -74,12 +88,17 @@ func TestEveryNewCommandIsAFeature(t *testing.T) {
 	}
 }
 
-// The file lists the keys that every version knows. Never add to it.
+// The file lists the keys that every version knows. It changes only until the first release.
 func TestEveryNewSpecKeyIsAFeature(t *testing.T) {
-	known, err := os.ReadFile("testdata/spec-keys-level-1.txt")
+	const path = "testdata/spec-keys-level-1.txt"
+	keys := ungatedKeys(t, reflect.TypeFor[spec.Channel](), "")
+	if _, err := os.Stat(path); os.IsNotExist(err) && *update {
+		require.NoError(t, os.WriteFile(path, []byte(strings.Join(keys, "\n")+"\n"), 0o644))
+	}
+	known, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.ElementsMatch(t, strings.Fields(string(known)), ungatedKeys(t, reflect.TypeFor[spec.Channel](), ""),
-		"add new keys to the table in feature.go")
+	require.ElementsMatch(t, strings.Fields(string(known)), keys,
+		"until the first release, add new keys to the file; after it, to the table in feature.go")
 }
 
 // ungatedKeys returns the JSON keys below a type that are not in the table of features.
@@ -92,7 +111,7 @@ func ungatedKeys(t *testing.T, typ reflect.Type, prefix string) (keys []string) 
 	}
 	for field := range typ.Fields() {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
-		key := strings.Replace(prefix+name, "emitters.batch", "emitters.compaction", 1) // its stored name
+		key := prefix + name
 		switch {
 		case !field.IsExported() || name == "-":
 		case slices.ContainsFunc(features, func(f feature) bool { return f.key == key }):
@@ -119,13 +138,4 @@ func TestStateAboveTheFeatureLevelIsFromALaterVersion(t *testing.T) {
 	require.NoError(t, r.m.Checkpoint())
 	_, err := Open(r.store, Config{})
 	require.ErrorIs(t, err, command.ErrUnknown)
-}
-
-func TestForkRaisesTheFeatureLevel(t *testing.T) {
-	r := newHarness(t)
-	r.apply(command.Tick{})
-	r.reopen()
-	r.m.Fork([16]byte{2})
-	r.apply(command.Tick{})
-	require.EqualValues(t, levelForks, r.reopen().Feature())
 }

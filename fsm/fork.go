@@ -24,16 +24,10 @@ func (m *Machine) Fork(id [16]byte) {
 	m.mu.fork(id)
 }
 
-// levelRecoveryForks is the level from which a ClusterInit with a new id forks. Below it, every version ignores that
-// command. So a recovery can write it without knowing the level at the end of the log.
-const levelRecoveryForks = 4
-
 func (s *state) fork(id [16]byte) {
 	s.forks = slices.DeleteFunc(s.forks, func(f fork) bool { return f.index == s.index }) // one row per index
 	s.forks = append(s.forks, fork{s.index, id})
 	s.mark(rowKey(tableForks, s.index))
-	s.feature = max(s.feature, levelForks) // keeps out the versions that cannot read this row
-	s.mark(rowFeature)
 }
 
 // clusterAt returns the id of the cluster that wrote the entry at index.

@@ -20,8 +20,6 @@ func withGap(t *testing.T) (*harness, command.SourceGap) {
 	r := newSourceHarness(t)
 	x := r.source()
 	found := command.SourceGap{Source: x.Index, Epoch: x.Epoch, Revision: x.Revision, Text: "offsets 5 to 9 are gone"}
-	require.ErrorContains(t, r.m.CheckEnabled(command.Encode(found)), "needs feature level 5")
-	r.apply(command.Feature{Level: 5})
 	require.Equal(t, command.OK, r.plainStatus(found))
 	require.True(t, r.reopen().Sources()[0].Gap.Open)
 	return r, found

@@ -140,7 +140,6 @@ func TestAJobsCursorMovesOnlyFromWhereItIsAndWithinItsRange(t *testing.T) {
 func TestOnlyAJobOverItsOwnDeadLettersClosesAny(t *testing.T) {
 	for _, fromLog := range []bool{true, false} {
 		r := newHarness(t)
-		r.apply(command.Feature{Level: LevelSelection})
 		e := r.buried(2)
 		to := e
 		if !fromLog {
@@ -171,7 +170,6 @@ func TestAnEmitterIsInOneJobAtATimeAsSourceOrTarget(t *testing.T) {
 
 func TestADrainingEmitterTakesOnlyAJobOverItsOwnDeadLetters(t *testing.T) {
 	r := newHarness(t)
-	r.apply(command.Feature{Level: 4})
 	e := r.buried(1)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0), fileEmitter("g", 1, 0, 0))
 	c.Emitters[0].Draining = true
@@ -333,3 +331,6 @@ func TestACarriedEventIsKeptForEachLetterThatIsStillOpen(t *testing.T) {
 		}
 	}
 }
+
+// statusOf reads the status of any result. It follows the kind and the version.
+func statusOf(result []byte) command.Status { return command.Status(result[2]) }

@@ -43,12 +43,12 @@ func (h *head) encode() []byte {
 	return dst
 }
 
-// listed returns the tables included in heads and hashes. Tables added after the first release count only if
-// they have rows, so that all releases encode a state without them identically.
+// listed returns the tables included in heads and hashes. A table counts only if it has rows, so that a release
+// that adds one still encodes all other states as before.
 func listed(sums *[tableEnd]sum) []table {
 	var all []table
 	for t := tableMeta; t < tableEnd; t++ {
-		if t <= tableRetired || sums[t] != (sum{}) {
+		if sums[t] != (sum{}) {
 			all = append(all, t)
 		}
 	}

@@ -73,18 +73,12 @@ func TestARequestForAnyOtherVersionOfTheSpecIsRefused(t *testing.T) {
 }
 
 func TestAFullChannelTakesExactlyItsKeysAndAnyEventWithoutOne(t *testing.T) {
-	for _, bounded := range []bool{false, true} {
-		r, c := newHarness(t), channelOf("c")
-		if bounded {
-			r.apply(command.Feature{Level: levelDedupBound})
-			require.Equal(t, command.OK, r.bound(DefaultDedupBound).Status)
-		}
-		c.Dedup.MaxKeys, c.Dedup.OnFull = 3, "refuse"
-		r.put(c)
-		r.send("c", "a", "b")
-		require.Equal(t, command.DedupFull, r.send("c", "c", "a", "d").Status)
-		require.EqualValues(t, 2, r.send("c", "a", "", "c").Accepted, "the refused request has left no key")
-		require.EqualValues(t, 1, r.send("c", "").Accepted)
-		require.Equal(t, command.DedupFull, r.send("c", "d").Status)
-	}
+	r, c := newHarness(t), channelOf("c")
+	c.Dedup.MaxKeys, c.Dedup.OnFull = 3, "refuse"
+	r.put(c)
+	r.send("c", "a", "b")
+	require.Equal(t, command.DedupFull, r.send("c", "c", "a", "d").Status)
+	require.EqualValues(t, 2, r.send("c", "a", "", "c").Accepted, "the refused request has left no key")
+	require.EqualValues(t, 1, r.send("c", "").Accepted)
+	require.Equal(t, command.DedupFull, r.send("c", "d").Status)
 }

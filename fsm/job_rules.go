@@ -29,10 +29,6 @@ func (s *state) planJob(c command.JobStart) (Job, command.PlainResult) {
 		return j, jobRefusal(command.NoSuchEmitter, "the emitter was removed")
 	case e.ch.spec.Semantics == spec.AtMostOnce:
 		return j, jobRefusal(command.Malformed, "an at-most-once channel does not allow replays")
-	case c.IgnoreFilter && s.feature < LevelSelection:
-		return j, jobRefusal(command.Malformed, "%v", feature{level: LevelSelection, name: "ignore_filter for a job"}.refusal(s.feature))
-	case c.Group != (command.Group{}) && s.feature < LevelGroups:
-		return j, jobRefusal(command.Malformed, "%v", feature{level: LevelGroups, name: "a job with until, fingerprint or only poison"}.refusal(s.feature))
 	case target.spec.Draining && !j.Resolves():
 		return j, jobRefusal(command.Malformed, "emitter %s is draining, so it takes only its own dead letters", target.name)
 	case s.jobs.unfinished() >= maxUnfinishedJobs:
@@ -132,8 +128,6 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	switch {
 	case e == nil || e.epoch != c.Epoch || e.owner != c.Node || c.Node == "":
 		return jobRefusal(command.StaleEpoch, "the emitter has another owner")
-	case len(c.Filtered) > 0 && s.feature < LevelSelection:
-		return jobRefusal(command.Malformed, "%v", feature{level: LevelSelection, name: "closing poison as filtered"}.refusal(s.feature))
 	case c.Next == j.Next: // a repeated proposal
 		return command.PlainResult{Status: command.OK}
 	case c.From != j.Next || c.Next < c.From || c.Next > j.Last+1:

@@ -104,15 +104,11 @@ func TestSec03LettersThatAJobClosesNoLongerCountAgainstTheBound(t *testing.T) {
 	require.Equal(t, []uint64{0}, slotsOf(r.m))
 }
 
-func TestAJobSelectsAGroupFromItsLevelOnAndAfterARestart(t *testing.T) {
+func TestAJobSelectsAGroupAlsoAfterARestart(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("e", 1, 0, 0)))
 	sent, e := r.send("c", "a", "b", "c", "d"), r.own(r.emitter("c", 0))
 	start := command.JobStart{EmitterRef: e.EmitterRef, Target: e.EmitterIndex, Force: true, Group: command.Group{OnlyPoison: true}}
-	_, refusal := r.m.PlanJob(start)
-	require.Contains(t, refusal.Message, "needs feature level 5")
-
-	r.apply(command.Feature{Level: LevelGroups})
 	const cause = 0x8badf00d
 	for i, o := range []command.Outcome{
 		{Kind: delivery.Dead, Fingerprint: cause}, {Kind: delivery.Dead, Status: 404}, {Kind: delivery.Poison, Fingerprint: cause + 1}, {Kind: delivery.Dead, Fingerprint: cause},
@@ -133,14 +129,12 @@ func TestAJobSelectsAGroupFromItsLevelOnAndAfterARestart(t *testing.T) {
 	}
 }
 
-func TestAJobClosesPoisonAsFilteredFromItsLevelOn(t *testing.T) {
+func TestAJobClosesPoisonAsFiltered(t *testing.T) {
 	r := newHarness(t)
 	e := r.buried(1)
 	start := command.JobStart{ID: r.applyIntent(1), EmitterRef: e.EmitterRef, Target: e.EmitterIndex, Force: true}
 	require.Equal(t, command.OK, r.plain(start))
 	progress := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 3, Filtered: []uint64{2}}
-	require.Equal(t, command.Malformed, r.plain(progress))
-	r.apply(command.Feature{Level: LevelSelection})
 	require.Equal(t, command.OK, r.plain(progress))
 	row := ledgerOf(t, r.reopen(), "c")[0]
 	require.Equal(t, []uint64{1, 0, 1}, []uint64{row.Dead, row.Poison, row.Filtered})

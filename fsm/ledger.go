@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"slices"
-
 	"penstock/fsm/internal/wire"
 )
 
@@ -29,21 +27,14 @@ func (e *emitter) ledger() LedgerRow {
 // appendRetired encodes the last balances of removed emitters.
 //
 //	key    channel
-//	value  count n, { name s, emitter n, accepted, delivered, dead, poison, discarded, lost: n }; then, unless all are
-//	       0, { filtered n }
+//	value  count n, { name s, emitter n, accepted, delivered, dead, poison, discarded, lost, filtered: n }
 func appendRetired(dst []byte, c *channel, _ rowID) ([]byte, bool) {
 	rows := c.retired
 	dst = wire.AppendUint(dst, uint64(len(rows)))
 	for _, l := range rows {
 		dst = wire.AppendUint(wire.AppendString(dst, l.Emitter), l.EmitterIndex)
-		for _, n := range [...]uint64{l.Accepted, l.Delivered, l.Dead, l.Poison, l.Discarded, l.Lost} {
+		for _, n := range [...]uint64{l.Accepted, l.Delivered, l.Dead, l.Poison, l.Discarded, l.Lost, l.Filtered} {
 			dst = wire.AppendUint(dst, n)
-		}
-	}
-	// Older versions cannot read this column, and it is 0 below its feature level.
-	if slices.ContainsFunc(rows, func(l LedgerRow) bool { return l.Filtered > 0 }) {
-		for _, l := range rows {
-			dst = wire.AppendUint(dst, l.Filtered)
 		}
 	}
 	return dst, len(rows) > 0
@@ -51,16 +42,11 @@ func appendRetired(dst []byte, c *channel, _ rowID) ([]byte, bool) {
 
 func readRetired(_ *state, c *channel, _ rowID, r *wire.Reader) {
 	var rows []LedgerRow
-	for range r.Count(8) {
+	for range r.Count(9) {
 		rows = append(rows, LedgerRow{
 			Emitter: r.String(1024), EmitterIndex: r.Uint(), Accepted: r.Uint(), Delivered: r.Uint(), Dead: r.Uint(),
-			Poison: r.Uint(), Discarded: r.Uint(), Lost: r.Uint(), Removed: true,
+			Poison: r.Uint(), Discarded: r.Uint(), Lost: r.Uint(), Filtered: r.Uint(), Removed: true,
 		})
-	}
-	if r.Len() > 0 {
-		for i := range rows {
-			rows[i].Filtered = r.Uint()
-		}
 	}
 	c.retired = rows
 }

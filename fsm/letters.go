@@ -27,7 +27,7 @@ type letterRange struct {
 	epoch    uint64
 	// batch is the id of their batch, which may contain other deliveries too.
 	batch       [16]byte
-	fingerprint delivery.Fingerprint // 0 below LevelGroups
+	fingerprint delivery.Fingerprint
 	row         string
 }
 

@@ -69,7 +69,6 @@ func TestSourcesAreBoundedInTheCluster(t *testing.T) {
 
 func TestAChannelWithAllItsPartitionsTakesOnlyKnownOnes(t *testing.T) {
 	r := newHarness(t)
-	r.apply(command.Feature{Level: 4})
 	c := withSource(nil)
 	r.put(c)
 	known := &event.Offset{Source: "producer", Partition: "p"}
@@ -221,17 +220,14 @@ func TestOnlyPoisonThatWasLeftOutOfItsBatchLacksAVerdict(t *testing.T) {
 	}
 }
 
-func TestALargeRequestGetsAPointOfItsOwnFromLevel5(t *testing.T) {
-	for level, want := range map[uint64]uint64{4: 1, 5: 3} {
-		r := newHarness(t)
-		r.apply(command.Feature{Level: level})
-		c := r.put(channelOf("c"))
-		for _, id := range []string{"a", "b=" + strings.Repeat("x", pointBytes), "c", "d"} {
-			r.send("c", id)
-		}
-		p, _ := r.m.Point(c.Index, 4)
-		require.Equal(t, want, p.Seq)
+func TestALargeRequestGetsAPointOfItsOwn(t *testing.T) {
+	r := newHarness(t)
+	c := r.put(channelOf("c"))
+	for _, id := range []string{"a", "b=" + strings.Repeat("x", pointBytes), "c", "d"} {
+		r.send("c", id)
 	}
+	p, _ := r.m.Point(c.Index, 4)
+	require.EqualValues(t, 3, p.Seq)
 }
 
 func TestTheVersionOfOffsetsChangesWithThem(t *testing.T) {
@@ -247,7 +243,6 @@ func TestTheVersionOfOffsetsChangesWithThem(t *testing.T) {
 func TestACommandForSomethingUnknownIsRefusedAndChangesNothing(t *testing.T) {
 	r, e, _ := withJob(t)
 	gone := delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: 99}
-	r.apply(command.Feature{Level: FeatureLevel})
 	r.applyIntent(7)
 	for want, commands := range map[command.Status][]command.Command{
 		command.NoSuchEmitter: {
@@ -265,7 +260,7 @@ func TestACommandForSomethingUnknownIsRefusedAndChangesNothing(t *testing.T) {
 			_, _, before := r.m.StateHash()
 			require.Equal(t, want, statusOf(r.apply(c)[0]), "%T", c)
 			_, _, after := r.m.StateHash()
-			before["meta"], before["applied"] = after["meta"], after["applied"]
+			before["meta"], before["terms"] = after["meta"], after["terms"]
 			require.Equal(t, before, after, "%T", c)
 		}
 	}

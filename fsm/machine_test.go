@@ -60,9 +60,8 @@ func TestApplyReportsMalformedAndNotEnabledCommands(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, plain.Status, "%x", raw)
 	}
-	res, err := command.DecodePlainResult(r.apply(command.ClusterInit{ClusterID: [16]byte{2}})[0])
-	require.NoError(t, err)
-	require.Equal(t, command.AlreadyInitialized, res.Status)
+	require.Equal(t, command.OK, r.plain(command.ClusterInit{ClusterID: [16]byte{2}}), "as after a recovery")
+	require.Equal(t, [16]byte{2}, r.m.HistoryID())
 	require.Equal(t, [16]byte{1}, r.m.mu.cluster.id)
 	require.Equal(t, "one", r.m.ClusterName())
 	require.EqualValues(t, 1, r.m.Feature())

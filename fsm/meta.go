@@ -25,10 +25,8 @@ type cluster struct {
 
 func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 	switch {
-	case s.cluster.set && s.cluster.id != c.ClusterID && s.feature >= levelRecoveryForks:
+	case s.cluster.set && s.cluster.id != c.ClusterID: // a recovery
 		s.fork(c.ClusterID)
-	case s.cluster.set && s.cluster.id != c.ClusterID:
-		return command.PlainResult{Status: command.AlreadyInitialized, Message: "the cluster has another id"}
 	case !s.cluster.set:
 		s.cluster = cluster{set: true, id: c.ClusterID, key: c.Key, name: c.Name}
 		s.mark(rowCluster)

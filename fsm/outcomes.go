@@ -18,7 +18,7 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 		return command.OutcomesResult{Status: command.StaleEpoch}
 	}
 	for i := range o.Outcomes {
-		if !e.validOutcome(&o.Outcomes[i], s.feature) {
+		if !e.validOutcome(&o.Outcomes[i]) {
 			return command.OutcomesResult{Status: command.Malformed}
 		}
 	}
@@ -45,29 +45,13 @@ func (s *state) releaseResolved(e *emitter, low uint64, outcomes []command.Outco
 	}
 }
 
-func windowAt(level uint64) uint64 {
-	if level < LevelWaits {
-		return Window
-	}
-	return wideWindow
-}
-
-// Window returns the window at the cluster's feature level. It never shrinks.
-func (m *Machine) Window() uint64 { return windowAt(m.Feature()) }
-
 // validOutcome reports whether o covers decided deliveries in closed batches within the window, and
 // lists a position for each dead letter.
-func (e *emitter) validOutcome(o *command.Outcome, level uint64) bool {
-	if o.Wait != (command.Wait{}) && (level < LevelWaits || o.Kind != delivery.Failed) {
+func (e *emitter) validOutcome(o *command.Outcome) bool {
+	if o.Wait != (command.Wait{}) && o.Kind != delivery.Failed {
 		return false
 	}
-	if o.Kind == delivery.Filtered && level < LevelSelection {
-		return false
-	}
-	if (o.Kind == delivery.Moved || o.Class == delivery.ClassLease) && level < LevelQueues {
-		return false
-	}
-	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+windowAt(level) {
+	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+Window {
 		return false
 	}
 	if o.Kind != delivery.Dead && o.Kind != delivery.Poison {

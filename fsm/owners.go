@@ -125,7 +125,7 @@ func (s *state) pause(p command.EmitterPause) command.PlainResult {
 // timePause notes the start of a pause. At its end, it credits the time to the running retry budgets (R24).
 func (s *state) timePause(e *emitter) {
 	switch {
-	case e.paused && e.pausedAt == 0 && s.feature >= LevelWaits:
+	case e.paused && e.pausedAt == 0:
 		e.pausedAt = s.stamp
 	case !e.paused && e.pausedAt != 0:
 		for _, t := range e.retries {

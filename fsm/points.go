@@ -21,9 +21,6 @@ const (
 	startLatest  = "latest"
 )
 
-// levelPointBytes is the feature level from which pointBytes applies.
-const levelPointBytes = 5
-
 // point maps a sequence number to the log: seq is the channel's first accepted event in entry index.
 type point struct {
 	seq, index uint64
@@ -100,7 +97,7 @@ func (s *state) addPoint(c *channel) {
 	switch {
 	case ok && last.index == c.entry:
 		return
-	case ok && s.feature >= levelPointBytes && c.entryPoint.bytes-last.bytes >= pointBytes:
+	case ok && c.entryPoint.bytes-last.bytes >= pointBytes:
 	case ok && c.seq-last.seq < pointEvents && s.stamp-last.stamp < pointSpan:
 		return
 	}

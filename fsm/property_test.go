@@ -63,10 +63,6 @@ func randomLog(t *rapid.T) {
 	steps := rapid.IntRange(1, 40).Draw(t, "steps")
 	var log []applied
 	d.logged = func() { log = append(log, applied{r.index, r.term, r.log[len(r.log)-1]}) }
-	if rapid.Bool().Draw(t, "newest level") {
-		r.apply(command.Feature{Level: FeatureLevel})
-		d.logged()
-	}
 	snapshotAt := rapid.IntRange(0, steps).Draw(t, "snapshotAt")
 	var snapshot []byte
 	var snapshotLen int

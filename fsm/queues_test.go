@@ -14,7 +14,6 @@ import (
 
 func withQueue(t *testing.T, e spec.Emitter) (*harness, EmitterInfo) {
 	r := newHarness(t)
-	r.apply(command.Feature{Level: LevelQueues})
 	require.Equal(t, command.OK, r.put(channelOf("c", e)).Status)
 	r.send("c", "1", "2", "3", "4", "5")
 	return r, r.own(r.emitter("c", 0))
@@ -104,7 +103,6 @@ func TestARedriveMayNotLeadBackToItsQueue(t *testing.T) {
 		{"", "AB B", "A BA", ""},
 	} {
 		r := newHarness(t)
-		r.apply(command.Feature{Level: LevelQueues})
 		require.Equal(t, command.OK, r.put(channel("d", c.elsewhere)).Status)
 		require.Equal(t, command.OK, r.put(channel("c", c.before)).Status)
 		want := channel("c", c.after)
@@ -143,14 +141,12 @@ func TestAPurgeCountsItsEventsFreesTheLogAndIsHarmlessWhenRepeated(t *testing.T)
 	}
 }
 
-func TestLeasesAndRedrivesAreMalformedBelowTheirLevel(t *testing.T) {
-	for level, want := range map[uint64]command.Status{LevelQueues - 1: command.Malformed, LevelQueues: command.OK} {
-		r := newHarness(t)
-		e, lease := failingBatch(r, level)
-		lease.Class = delivery.ClassLease
-		require.Equal(t, want, r.report(e, lease))
-		require.Equal(t, want, r.report(e, command.Outcome{First: 1, Last: 2, Kind: delivery.Moved}))
-	}
+func TestLeasesAndRedrivesAreValidOutcomes(t *testing.T) {
+	r := newHarness(t)
+	e, lease := failingBatch(r)
+	lease.Class = delivery.ClassLease
+	require.Equal(t, command.OK, r.report(e, lease))
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 2, Kind: delivery.Moved}))
 }
 
 func TestAMessageIDHasOneSpelling(t *testing.T) {

@@ -22,7 +22,7 @@ func inWorlds(t *testing.T, seeds uint64, check func(t *testing.T, w *world) fun
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			w := newWorld(t, seed, FeatureLevel)
+			w := newWorld(t, seed)
 			w.each = check(t, w)
 			w.run(300)
 		})

@@ -11,8 +11,6 @@ import (
 func TestSec04GoldenSnapshotWithRemovedNodesRestoresForEver(t *testing.T) {
 	removal := command.RemovedNodes{Names: []string{"n4", "prod-2"}}
 	r := newHarness(t)
-	require.ErrorContains(t, r.m.CheckEnabled(command.Encode(removal)), "needs feature level 5")
-	r.apply(command.Feature{Level: 5})
 	r.apply(removal)
 	require.NoError(t, r.m.Checkpoint())
 	require.Equal(t, removal.Names, r.reopen().RemovedNodes())

@@ -58,7 +58,7 @@ func (s *state) admit(c *channel, req *event.Request, fence func(*channel) comma
 	case h.Offset != nil && len(c.offsets) >= maxPartitions &&
 		c.offsets[offsetID{h.Offset.Source, h.Offset.Partition}] == nil:
 		return command.TooMany
-	case dedups(&c.spec) && !s.makeRoom(c, req):
+	case dedups(&c.spec) && !s.admitKeys(c, req):
 		return command.DedupFull
 	}
 	return command.OK
@@ -117,7 +117,7 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 	}
 	if remember {
 		s.countDedup(c)
-		if most := c.spec.Dedup.MaxKeys; s.dedupBound > 0 && most > 0 && c.dedup.keys > uint64(most) {
+		if most := c.spec.Dedup.MaxKeys; most > 0 && c.dedup.keys > uint64(most) {
 			s.crowded = append(s.crowded, c)
 		}
 	}

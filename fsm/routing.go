@@ -91,8 +91,7 @@ func (e *emitter) batchStart(seq uint64) uint64 {
 
 func (e *emitter) rowRouting() string { return rowKey(tableRouting, e.ch.index, e.index) }
 
-// appendRouting encodes the verdicts of an emitter's filter. An emitter that never had a selection has no row, so
-// that older versions can read its state.
+// appendRouting encodes the verdicts of an emitter's filter. An emitter that never had a selection has no row.
 //
 //	key    channel, emitter
 //	value  decided n, selected n, filtered n, drain to n, count n, { last n, draining b, filter s, count n,

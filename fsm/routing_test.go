@@ -22,7 +22,6 @@ type routed struct {
 
 func newRouted(t require.TestingT, request int, filter string) *routed {
 	r := &routed{harness: newHarness(t), spec: fileEmitter("e", request, 0, spec.Duration(second))}
-	r.apply(command.Feature{Level: 4})
 	require.Equal(t, command.OK, r.setFilter(filter).Status)
 	r.info = r.own(r.emitter("c", 0))
 	return r
@@ -188,13 +187,11 @@ func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T
 	require.Equal(t, want, r.ledger("c"), "a later version of the spec does not bring it back")
 }
 
-func TestSec02PoisonIsClosedAsFilteredFromLevel5(t *testing.T) {
+func TestSec02PoisonIsClosedAsFiltered(t *testing.T) {
 	r := newRouted(t, 1, "")
 	poison := command.Outcome{First: 1, Last: 2, Kind: delivery.Poison, Positions: positions(r.accept(2).Index, 0, 2)}
 	require.Equal(t, command.OK, r.report(r.info, poison))
 	filtered := command.Outcome{First: 1, Last: 1, Kind: delivery.Filtered}
-	require.Equal(t, command.Malformed, r.report(r.info, filtered))
-	r.apply(command.Feature{Level: LevelSelection})
 	r.reopen()
 	require.Equal(t, command.OK, r.report(r.info, filtered, filtered))
 	row := r.ledger("c")[0]

@@ -18,7 +18,6 @@ func withSource(start map[string]string) spec.Channel {
 
 func newSourceHarness(t *testing.T) *harness {
 	r := newHarness(t)
-	r.apply(command.Feature{Level: 4})
 	require.Equal(t, command.OK, r.put(withSource(map[string]string{"p": "5:0"})).Status)
 	r.moveSource("n1")
 	r.reopen() // later changes must mark their rows

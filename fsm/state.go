@@ -8,9 +8,8 @@ const (
 	maxRetired    = 64     // removed emitters whose last ledger a channel remembers
 
 	// Window is how far beyond its low-water mark an emitter may report outcomes, in deliveries. It bounds
-	// the resolved set, which takes one bit for each (DESIGN 4.12). From LevelWaits on, wideWindow applies.
-	Window     = 65_536
-	wideWindow = 1 << 28
+	// the resolved set, which takes one bit for each (DESIGN 4.12).
+	Window = 1 << 28
 
 	ringEvery  = 4096 // indexes between two hashes of the ring
 	ringHashes = 64   // hashes kept
@@ -47,7 +46,7 @@ type state struct {
 
 	locations locations // of carried events, over all channels; follows from the rows
 
-	dedupBound uint64     // bytes that the ids of all channels may take; 0 = not bounded yet
+	dedupBound uint64     // bytes that the ids of all channels may take
 	remembered dedupTotal // follows from the rows
 	crowded    []*channel // scratch of fitDedup: channels that exceeded max_keys in this entry
 
@@ -76,11 +75,12 @@ func newState() *state {
 	s := &state{
 		tracker: newTracker(), channels: map[uint64]*channel{}, names: map[string]*channel{}, queues: map[string]*emitter{},
 		rejects: map[uint64]*EntryRejects{}, audit: newAudit(), closedLetters: newClosedLetters(), open: map[[16]byte]letterRef{},
-		locations: locations{counts: map[uint64]int{}},
+		locations: locations{counts: map[uint64]int{}}, feature: firstLevel, dedupBound: DefaultDedupBound,
 	}
 	for _, row := range metaRows {
 		s.mark(row)
 	}
+	s.mark(rowDedupBound)
 	return s
 }
 

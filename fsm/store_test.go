@@ -129,7 +129,7 @@ func TestASnapshotOfSeveralBlocksIsWrittenWholeOrFails(t *testing.T) {
 
 // A checkpoint has no checksums but the hashes in its head.
 func TestACheckpointWithADamagedMissingOrStrangeRowIsRefused(t *testing.T) {
-	w := newWorld(t, 1, FeatureLevel)
+	w := newWorld(t, 1)
 	seen := map[byte]bool{}
 	w.each = func(uint64, uint64, []byte, [][]byte) {
 		require.NoError(t, w.m.Checkpoint())

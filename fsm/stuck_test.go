@@ -11,8 +11,7 @@ import (
 )
 
 // failingBatch returns an emitter with two batches of two events, and an outcome that parks the first.
-func failingBatch(r *harness, level uint64) (EmitterInfo, command.Outcome) {
-	r.apply(command.Feature{Level: level})
+func failingBatch(r *harness) (EmitterInfo, command.Outcome) {
 	c := channelOf("c", fileEmitter("out", 2, 0, spec.Duration(second)))
 	c.Order = spec.OrderTotal
 	r.put(c)
@@ -23,35 +22,31 @@ func failingBatch(r *harness, level uint64) (EmitterInfo, command.Outcome) {
 	}
 }
 
-func TestR10TheWaitIsStoredFromItsFeatureLevelOn(t *testing.T) {
+func TestR10TheWaitIsStored(t *testing.T) {
 	r := newHarness(t)
-	e, failed := failingBatch(r, LevelWaits-1)
-	require.Equal(t, command.Malformed, r.report(e, failed), "as on an older node")
-	r.apply(command.Feature{Level: LevelWaits})
+	e, failed := failingBatch(r)
 	require.Equal(t, command.OK, r.report(e, failed))
 	got, _ := r.reopen().Retry(e.EmitterRef, 1)
 	require.Equal(t, failed.Wait, got.Wait)
 }
 
-func TestR24APauseIsCreditedOnceFromItsFeatureLevelOn(t *testing.T) {
-	for level, want := range map[uint64]int64{LevelWaits - 1: 0, LevelWaits: 20 * second} {
-		r := newHarness(t)
-		e, failed := failingBatch(r, level)
-		failed.Wait = command.Wait{}
-		r.report(e, failed)
-		for _, paused := range []bool{true, true, false, false} {
-			r.stamp += 10 * second
-			r.apply(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: paused})
-			require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
-		}
-		got, _ := r.m.Retry(e.EmitterRef, 1)
-		require.Equal(t, want, got.Paused)
+func TestR24APauseIsCreditedOnce(t *testing.T) {
+	r := newHarness(t)
+	e, failed := failingBatch(r)
+	failed.Wait = command.Wait{}
+	r.report(e, failed)
+	for _, paused := range []bool{true, true, false, false} {
+		r.stamp += 10 * second
+		r.apply(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: paused})
+		require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 	}
+	got, _ := r.m.Retry(e.EmitterRef, 1)
+	require.Equal(t, 20*second, got.Paused)
 }
 
 func TestDiscardResolvesAStuckBatchAndNoOtherPendingOne(t *testing.T) {
 	r := newHarness(t)
-	e, failed := failingBatch(r, LevelWaits)
+	e, failed := failingBatch(r)
 	r.report(e, failed)
 	require.Empty(t, r.m.DeadLetters("", "", ""))
 	l, ok := r.reopen().FindStuck(DeadLetterID(e.EmitterRef, failed.Wait.Head))
@@ -71,7 +66,7 @@ func TestDiscardResolvesAStuckBatchAndNoOtherPendingOne(t *testing.T) {
 
 func TestStuckBatchesComeInPages(t *testing.T) {
 	r := newHarness(t)
-	e, first := failingBatch(r, LevelWaits)
+	e, first := failingBatch(r)
 	next := first
 	next.First, next.Last, next.Wait.Head.Ordinal = 3, 4, 2
 	r.report(e, next, first)
@@ -80,13 +75,5 @@ func TestStuckBatchesComeInPages(t *testing.T) {
 		page, after, more := r.m.DeadLetterPage(q)
 		require.Equal(t, []any{1, seq, seq == 1}, []any{len(page), page[0].Seq, more})
 		q.After = after
-	}
-}
-
-func TestTheWindowWidensWithTheLevelOfWaits(t *testing.T) {
-	for level, want := range map[uint64]uint64{LevelWaits - 1: Window, LevelWaits: wideWindow} {
-		r := newHarness(t)
-		r.apply(command.Feature{Level: level})
-		require.Equal(t, want, r.m.Window())
 	}
 }

@@ -34,7 +34,7 @@ func BenchmarkAFullWindowBehindAStuckEvent(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				r, _, at := behindStuck(b, wideWindow)
+				r, _, at := behindStuck(b, Window)
 				b.StartTimer()
 				step(r, at)
 			}

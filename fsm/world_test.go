@@ -19,7 +19,6 @@ import (
 type world struct {
 	*harness
 	*rand.Rand
-	level  uint64 // that the cluster reaches
 	events map[uint64][]accepted
 	specs  map[string]spec.Channel
 	intent int
@@ -32,9 +31,9 @@ type accepted struct {
 	stamp int64
 }
 
-func newWorld(t require.TestingT, seed, level uint64) *world {
+func newWorld(t require.TestingT, seed uint64) *world {
 	return &world{
-		harness: newHarness(t), Rand: rand.New(rand.NewPCG(seed, level)), level: level,
+		harness: newHarness(t), Rand: rand.New(rand.NewPCG(seed, 5)),
 		events: map[uint64][]accepted{}, specs: map[string]spec.Channel{},
 	}
 }
@@ -76,14 +75,10 @@ func (w *world) learn(body, result []byte) {
 
 func (w *world) run(steps int) {
 	w.do(command.ClusterInit{ClusterID: [16]byte{1}, Name: "world"})
-	raiseAt := oneOf(w, 0, 0, steps/5)
-	for step := range steps {
+	for range steps {
 		w.stamp += oneOf[int64](w, 0, 0, 1, 1, 2, 4, 4, 8, 40, 120) * second / 4
 		if w.IntN(60) == 0 {
 			w.index, w.term = w.index+w.Uint64N(3*ringEvery), w.term+1
-		}
-		if step == raiseAt {
-			w.do(command.Feature{Level: w.level})
 		}
 		if emitters := w.m.Emitters(); len(emitters) == 0 {
 			w.changeSpec(EmitterInfo{})
@@ -171,7 +166,7 @@ func (w *world) readSource(e EmitterInfo) {
 	switch x := oneOf(w, sources...); {
 	case x.Removed && w.IntN(2) == 0 || w.seldom():
 		w.do(command.SourceForget{Source: x.Index + w.slip(), Revision: x.Revision + w.slip()})
-	case w.m.Feature() >= 5 && w.seldom():
+	case w.seldom():
 		w.do(command.SourceGap{Source: x.Index, Epoch: x.Epoch + w.slip(), Revision: x.Revision + w.slip(), Text: "gone"})
 	case x.Gap.Open:
 		w.do(command.GapDecision{Source: x.Index, Revision: x.Revision + w.slip(), Skip: w.IntN(2) == 0})
@@ -215,9 +210,7 @@ func (w *world) attempt(e EmitterInfo) {
 		switch at := w.positionsOf(e.ChannelIndex, b.First, b.Last); {
 		case o.Kind == delivery.Dead || o.Kind == delivery.Poison:
 			o.Positions = w.positionsOf(e.ChannelIndex, o.First, o.Last)
-			if b.First%5 > 0 { // the first release reported no id
-				o.Batch = hashID("batch", nil, b.First)
-			}
+			o.Batch = hashID("batch", nil, b.First)
 		case o.Kind == delivery.Failed && w.IntN(3) > 0:
 			o.Wait = command.Wait{RetryAfter: oneOf(w, 0, second), Head: at[0], Parked: w.IntN(2) == 0}
 		}
@@ -291,7 +284,7 @@ func (w *world) endClaim(e EmitterInfo, l DeadLetter) {
 		return
 	}
 	kind := oneOf(w, delivery.Replayed, delivery.ReplayFailed, delivery.ReplayFailed)
-	if w.level >= LevelSelection && w.IntN(4) == 0 {
+	if w.IntN(4) == 0 {
 		kind = delivery.Filtered
 	}
 	w.outcomes(e, command.Outcome{First: l.Seq, Last: min(l.Seq+w.Uint64N(3), max(l.Seq, e.DecidedSeq)), Kind: kind, Attempts: 1})
@@ -312,7 +305,7 @@ func (w *world) runJob(e EmitterInfo) {
 		p := command.JobProgress{ID: j.ID, Epoch: to.Epoch + w.slip(), Node: to.Owner, From: j.Next + w.slip(), Next: min(j.Next+w.Uint64N(60), j.Last+1) + w.slip()}
 		seqs := w.some(j.Next, p.Next-1, 2)
 		cut := len(seqs)
-		if w.level >= LevelSelection && w.IntN(3) == 0 {
+		if w.IntN(3) == 0 {
 			cut /= 2
 		}
 		p.Resolved, p.Filtered = seqs[:cut], seqs[cut:]
@@ -324,7 +317,7 @@ func (w *world) runJob(e EmitterInfo) {
 func (w *world) startJob(e EmitterInfo) {
 	start := command.JobStart{
 		ID: w.newIntent(), EmitterRef: e.EmitterRef, Target: oneOf(w, e, e, oneOf(w, w.m.Emitters()...)).EmitterIndex,
-		FromLog: w.IntN(2) == 0, Force: w.IntN(2) == 0, IgnoreFilter: w.seldom() && w.level >= LevelSelection, Error: oneOf(w, "", "", "404", "5xx", "permanent"),
+		FromLog: w.IntN(2) == 0, Force: w.IntN(2) == 0, IgnoreFilter: w.seldom(), Error: oneOf(w, "", "", "404", "5xx", "permanent"),
 	}
 	if all := w.events[e.ChannelIndex]; len(all) > 0 {
 		x := oneOf(w, all[len(all)/2:]...)

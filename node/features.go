@@ -43,10 +43,9 @@ type featureCluster interface {
 	Members() []cluster.Member
 }
 
-// features runs on the leader. It raises the cluster's feature level once every member supports it, and then
-// sets the initial dedup bound.
+// features runs on the leader. It raises the cluster's feature level once every member supports it.
 type features struct {
-	machine *fsm.Machine
+	level   func() uint64 // of the cluster
 	cluster featureCluster
 	log     *slog.Logger
 }
@@ -59,26 +58,16 @@ func (f *features) step(ctx context.Context) error {
 	if !f.cluster.IsLeader() {
 		return loop.ErrIdle
 	}
-	if cmd := f.nextCommand(); cmd != nil {
-		return f.propose(ctx, cmd)
+	level := commonLevel(f.cluster.Members())
+	if level <= f.level() {
+		return loop.ErrIdle
 	}
-	return loop.ErrIdle
-}
-
-// nextCommand returns the command that the cluster needs next, or nil.
-func (f *features) nextCommand() command.Command {
-	if _, initialized := f.machine.HashKey(); !initialized {
-		return nil
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	if _, err := command.Commit[command.PlainResult](ctx, f.cluster, command.Feature{Level: level}); err != nil {
+		return fmt.Errorf("raise the feature level to %d: %w", level, err)
 	}
-	if level := commonLevel(f.cluster.Members()); level > f.machine.Feature() {
-		return command.Feature{Level: level}
-	}
-	if held := f.machine.Dedup(); held.Bound == 0 {
-		bound := command.DedupBound{Bytes: firstDedupBound(held)}
-		if f.machine.CheckEnabled(command.Encode(bound)) == nil {
-			return bound
-		}
-	}
+	f.log.Info("feature level raised", "feature_level", level)
 	return nil
 }
 
@@ -87,33 +76,9 @@ func commonLevel(members []cluster.Member) uint64 {
 	if len(members) == 0 {
 		return 0
 	}
-	level := uint32(fsm.FeatureLevel)
+	level := members[0].FeatureLimit()
 	for _, m := range members {
 		level = min(level, m.FeatureLimit())
 	}
 	return uint64(level)
-}
-
-// firstDedupBound doubles the default until channels with on_full: refuse use at most half of it.
-func firstDedupBound(held fsm.DedupInfo) uint64 {
-	bound := uint64(fsm.DefaultDedupBound)
-	for held.Refusing > bound/2 && bound < fsm.MaxDedupBound {
-		bound *= 2
-	}
-	return bound
-}
-
-func (f *features) propose(ctx context.Context, c command.Command) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	res, err := command.Commit[command.PlainResult](ctx, f.cluster, c)
-	switch {
-	case err != nil:
-		return fmt.Errorf("commit %s: %w", c.Kind(), err)
-	case res.Status != command.OK:
-		f.log.Warn("feature refused", "command", c.Kind().String(), "status", res.Status.String(), "message", res.Message)
-	default:
-		f.log.Info("feature enabled", "command", c.Kind().String(), "level", f.machine.Feature(), "dedup_bound", f.machine.Dedup().Bound)
-	}
-	return nil
 }

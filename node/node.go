@@ -364,7 +364,7 @@ func notReadyReason(s cluster.Status, lease bool) error {
 func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	var wg sync.WaitGroup
 	ticker := &owner.Ticker{Machine: n.machine, Cluster: n.cluster, IsLeader: n.cluster.IsLeader, Logger: n.log}
-	enabling := &features{machine: n.machine, cluster: n.cluster, log: n.log}
+	enabling := &features{level: n.machine.Feature, cluster: n.cluster, log: n.log}
 	wg.Go(func() { n.runners.Run(ctx) })
 	wg.Go(func() { n.router.Run(ctx) })
 	wg.Go(func() { n.home.Run(ctx, n.cluster) })

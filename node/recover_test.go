@@ -15,7 +15,6 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
 	"penstock/event"
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/testkit/bubble"
@@ -233,7 +232,6 @@ func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 		idsAfterStart := func() (kept, later string) {
 			r := startExposed(t, cfg)
 			m := r.node.machine
-			require.Eventually(t, func() bool { return m.Feature() == fsm.FeatureLevel }, time.Minute, 10*time.Millisecond)
 			at := func(index uint64) string {
 				return m.BatchID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
 			}

@@ -21,7 +21,7 @@ func (n *Node) recordRemovals(ctx context.Context) {
 		names := n.cluster.RemovedNodes()
 		want := command.RemovedNodes{Names: names[:min(len(names), command.MaxRemovedNodes)]}
 		slices.Sort(want.Names)
-		if slices.Equal(want.Names, n.machine.RemovedNodes()) || n.machine.CheckEnabled(command.Encode(want)) != nil {
+		if slices.Equal(want.Names, n.machine.RemovedNodes()) {
 			return loop.ErrIdle
 		}
 		_, err := command.Commit[command.PlainResult](ctx, n.cluster, want)

@@ -153,17 +153,9 @@ func webhookEmitter(name, start, target string) string {
 		`"webhook":{"url":"http://%s"}}`, name, start, target)
 }
 
-// putChannel also works with older builds, which know the key "batch" as "compaction".
 func putChannel(ctx context.Context, c *client.Client, name, spec string) error {
 	_, err := c.PutChannel(ctx, name, json.RawMessage(spec), client.PutOptions{})
-	if err == nil {
-		return nil
-	}
-	old := strings.ReplaceAll(spec, `"batch"`, `"compaction"`)
-	if _, oldErr := c.PutChannel(ctx, name, json.RawMessage(old), client.PutOptions{}); oldErr != nil {
-		return errors.Join(err, oldErr)
-	}
-	return nil
+	return err
 }
 
 // withEmitters makes a channel, loads it, waits until all is delivered, and removes it.

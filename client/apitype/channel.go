@@ -16,7 +16,7 @@ type Channel struct {
 	Spec json.RawMessage `json:"spec"`
 	// RepeatWindows says, by emitter, how long its destination must remember ids.
 	RepeatWindows map[string]Duration `json:"repeat_windows"`
-	Outage        *Outage             `json:"outage,omitempty"` // nil in lists, and from older nodes
+	Outage        *Outage             `json:"outage,omitempty"` // nil in lists
 	// FilesInDataDir names the file emitters that write into a node's data directory. Their files are lost with that node.
 	FilesInDataDir []string `json:"files_in_data_dir,omitempty"`
 }

@@ -42,11 +42,9 @@ type Peer struct {
 	// Voter is the voter id, unless that is the bare ID. NewVoter means that the peer's running process created it.
 	Voter    string `json:"voter,omitempty"`
 	NewVoter bool   `json:"new_voter,omitempty"`
-	// KnowsVoterIDs is false for versions that take every id in a configuration for a name.
-	KnowsVoterIDs bool `json:"knows_voter_ids,omitempty"`
 	// TookOver is the cluster's time, in Unix nanoseconds, at which this voter id replaced a lost one.
 	TookOver int64 `json:"took_over,omitempty"`
-	// FeatureMax is the highest feature level that it allows. It is 0 for versions up to level 3.
+	// FeatureMax is the highest feature level that it allows.
 	FeatureMax uint32 `json:"feature_max,omitempty"`
 
 	// Elsewhere is an unconfirmed gossip address of a later start, reported by a third node.
@@ -197,7 +195,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 		k.LastIndex, k.LastTerm = 0, 0 // another disk, another log
 	}
 	k.Directory, k.Incarnation = p.Directory, p.Incarnation
-	k.NewVoter, k.KnowsVoterIDs, k.FeatureMax = p.NewVoter, p.KnowsVoterIDs, p.FeatureMax
+	k.NewVoter, k.FeatureMax = p.NewVoter, p.FeatureMax
 	if renewed {
 		k.Elsewhere = ""
 	}
@@ -235,14 +233,14 @@ func (b *PeerStore) UpdateSecondHand(p Peer) {
 	case k == nil && len(b.mu.peers) >= maxPeers:
 	case k == nil:
 		b.mu.peers[p.VoterID()] = &Peer{
-			ID: p.ID, Voter: p.Voter, KnowsVoterIDs: p.KnowsVoterIDs, FeatureMax: p.FeatureMax,
+			ID: p.ID, Voter: p.Voter, FeatureMax: p.FeatureMax,
 			Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP,
 		}
 		b.pruneLocked(p.ID)
 	case k.Incarnation >= p.Incarnation && k.Raft != "":
 	case k.Directory.IsZero():
 		k.Incarnation, k.Raft, k.Gossip, k.HTTP = p.Incarnation, p.Raft, p.Gossip, p.HTTP
-		k.KnowsVoterIDs, k.FeatureMax = p.KnowsVoterIDs, p.FeatureMax
+		k.FeatureMax = p.FeatureMax
 	case p.Gossip != k.Gossip:
 		k.Elsewhere = p.Gossip
 	}

@@ -90,7 +90,7 @@ const (
 		{"emitter":"files","state":"delivered","compaction_id":"cd34","attempts":1,"next":"nothing: it is delivered","owner":"n1","epoch":1},
 		{"emitter":"old","state":"dead","attempts":9,"last_class":"permanent","last_status":404,"last_reason":"no such page","next":"kept","owner":"n1","epoch":1,"dead_letter_id":"dl-1"}]}]}`
 	cluster = `{"cluster_id":"00ff","cluster":"prod","node_id":"n1","state":"follower","leader":"n2","term":4,"commit_index":90,"applied_index":90,
-		"first_index":2,"last_index":91,"floor":80,"in_doubt":true,"damaged_entries":3,"state_hash":{"index":90,"hash":"beef"},"members":[
+		"first_index":2,"last_index":91,"floor":80,"in_doubt":true,"damaged_entries":3,"feature_level":1,"dedup":{"bound_bytes":1073741824},"state_hash":{"index":90,"hash":"beef"},"members":[
 		{"id":"n1","suffrage":"voter","http":"127.0.0.1:7070","raft":"127.0.0.1:7071","reachable":true,"last_index":91,"applied_index":90,"incarnation":2,"health":"dead","version":"v1"},
 		{"id":"n2","suffrage":"voter","http":"127.0.0.1:7080","raft":"127.0.0.1:7081","leader":true,"reachable":true,"last_index":91,"applied_index":91,"incarnation":5,"health":"alive","version":"v1","zone":"b"}],
 		"known":[{"id":"n9","health":"alive","http":"127.0.0.1:7090","raft":"127.0.0.1:7091","version":"v1"}]}`

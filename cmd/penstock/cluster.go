@@ -44,9 +44,7 @@ func (a *app) clusterStatus() *cobra.Command {
 				if s.DamagedEntries > 0 {
 					row(w, "damaged:", fmt.Sprintf("%d entries of the log, not repaired yet", s.DamagedEntries))
 				}
-				if s.FeatureLevel > 0 {
-					row(w, "features:", featureText(s))
-				}
+				row(w, "features:", featureText(s))
 				row(w, "dedup:", dedupText(s.Dedup))
 				row(w, "state hash:", fmt.Sprintf("%s at %d", s.StateHash.Hash, s.StateHash.Index))
 				row(w)

@@ -43,9 +43,6 @@ Required role: operator or admin.`,
 }
 
 func dedupText(d apitype.Dedup) string {
-	if d.Bound == 0 {
-		return words.Bytes(d.Bytes) + " for ids, no bound yet"
-	}
 	return fmt.Sprintf("%s of %s for ids", words.Bytes(d.Bytes), words.Bytes(d.Bound))
 }
 

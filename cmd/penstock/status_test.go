@@ -100,13 +100,13 @@ func TestStatusJSONKeepsEveryFieldOfClusterStatus(t *testing.T) {
 	require.Len(t, now["findings"], 1)
 }
 
-func TestStatusOfAnOlderNodeSaysWhatItCannotKnow(t *testing.T) {
-	older := newFake(t, map[string]string{"GET /v1/cluster": `{"node_id":"n1","members":[{"id":"n1","reachable":true},{"id":"n2"}]}`})
-	code, out, errs := cli(t, older, "", "status")
+func TestStatusOfANodeWithoutADiagnosisSaysWhatItCannotKnow(t *testing.T) {
+	limited := newFake(t, map[string]string{"GET /v1/cluster": `{"node_id":"n1","members":[{"id":"n1","reachable":true},{"id":"n2"}]}`})
+	code, out, errs := cli(t, limited, "", "status")
 	require.Zero(t, code, errs)
-	require.Regexp(t, `(?s)^n1 knows no leader\n.*n2 does not answer.*cannot say how delivery fares\n  It is of an older version`, out)
+	require.Regexp(t, `(?s)^n1 knows no leader\n.*n2 does not answer.*cannot say how delivery fares\n  It answered: `, out)
 
-	_, out, _ = cli(t, nil, "", "status", "--addr", older.URL+","+statusOf(t, healthyStatus).URL)
+	_, out, _ = cli(t, nil, "", "status", "--addr", limited.URL+","+statusOf(t, healthyStatus).URL)
 	require.Contains(t, out, "All is well", "a node that can say more is preferred")
 }
 

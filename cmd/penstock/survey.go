@@ -122,7 +122,7 @@ const (
 	kindAddressSilent = "address-silent"
 )
 
-// statusOfMembers stands in for the status of a node that has none, such as one of an older version.
+// statusOfMembers stands in for the status of a node that has rejected the request for it.
 func statusOfMembers(c apitype.Cluster, why *client.Problem) apitype.Status {
 	s := apitype.Status{Cluster: c.Cluster, NodeID: c.NodeID}
 	if c.Leader == "" {
@@ -143,9 +143,6 @@ func statusOfMembers(c apitype.Cluster, why *client.Problem) apitype.Status {
 		s.Nodes = append(s.Nodes, n)
 	}
 	cause := "It answered: " + words.Sentence(why.Error())
-	if client.NotFound(why) {
-		cause = "It is of an older version."
-	}
 	addFinding(&s, apitype.Finding{
 		Kind: kindNoDiagnosis, Severity: apitype.Warning, Node: c.NodeID, Title: c.NodeID + " cannot say how delivery fares", Cause: cause,
 		Consequence: "A failing destination would not show here.", Remedy: "See the ledger, or ask another node.", Command: "penstock ledger",

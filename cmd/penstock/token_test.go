@@ -107,7 +107,7 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 		"--write", filepath.Join(dir, "q.token"), "--add", table)
 	require.Zero(t, code, errs)
 	require.Regexp(t, `(?s)^oidc:.*\ntokens:.*source=erp/\*.*events: 5\s+bytes: 1MiB`, names())
-	require.NotContains(t, before, "quota", "older versions can read an entry without a quota")
+	require.NotContains(t, before, "quota", "an entry without a quota has no such key")
 
 	code, _, _ = cli(t, nil, "", "token", "new", "e", "--allow", "viewer", "--add", table)
 	require.Equal(t, exitUsage, code, "the token's destination is required")

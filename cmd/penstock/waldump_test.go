@@ -43,7 +43,7 @@ func TestWALVerbsReadALogOffline(t *testing.T) {
 	require.Equal(t, 5, strings.Count(out, "\n"))
 	require.Contains(t, out, `{"index":5,"term":3,"type":"LogCommand"`)
 	require.Contains(t, out, `"stamp":"2023-11-14T22:13:20Z"`)
-	require.Contains(t, out, `"kind":"batch"`)
+	require.Contains(t, out, `"kind":"request"`)
 	require.Contains(t, out, `"events":1,"offset":"s/0 4:7"`)
 }
 

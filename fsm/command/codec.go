@@ -15,7 +15,7 @@ import (
 // The bodies, with  n = varint, s = varint length + bytes, w = 8 bytes little-endian, z = zigzag varint, b = 0 or 1:
 //
 //	cluster-init    | id [16] | key [32] | name s |
-//	batch           | an event batch, docs/internals/format/request.md, up to the end |
+//	request         | the events, docs/internals/format/request.md, up to the end |
 //	channel-put     | if_version n | discard b | spec s |
 //	channel-delete  | name s | discard b |
 //	tick            | |
@@ -29,7 +29,7 @@ import (
 //	replay-claim    | channel n | emitter n | epoch n | node s | id [16] | scheduled b | force b | seqs |
 //	replay-release  | channel n | emitter n | epoch n | node s | id [16] | seqs |
 //	job-*           see job.go
-//	source-batch, source-forget: see source.go
+//	source-request, source-forget: see source.go
 //	verdicts        | see verdicts.go |
 //	yield           | index n |
 //	handover        | as assign |

@@ -34,7 +34,7 @@ type ChannelPut struct {
 	Discard   bool   // allow removing emitters with open deliveries, and discard those
 }
 
-// IfAbsent is the IfVersion of a ChannelPut that may only create its channel. It needs feature level 5.
+// IfAbsent is the IfVersion of a ChannelPut that may only create its channel.
 const IfAbsent = math.MaxUint64
 
 // ChannelDelete removes a channel.
@@ -98,8 +98,7 @@ func CountSpans(spans []Span) (n uint64) {
 // it when its disk or log is nearly full.
 type Yield struct{ Index uint64 }
 
-// DedupBound limits the memory for the producer ids of all channels, in bytes. The first such command also
-// switches the state machine to the rules in fsm/dedupbound.go.
+// DedupBound limits the memory for the producer ids of all channels, in bytes.
 type DedupBound struct{ Bytes uint64 }
 
 // AuditIntent records an operator action before it runs (I9, P9). Repeating an ID has no effect.

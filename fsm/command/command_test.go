@@ -23,7 +23,7 @@ func samples() map[string]Command {
 	p := func(i uint64, o uint32) event.Position { return event.Position{Index: i, Ordinal: o} }
 	return map[string]Command{
 		"cluster-init":   ClusterInit{ClusterID: id, Key: key, Name: "prod"},
-		"batch":          Request{Body: []byte("\x01the body is an event batch, opaque here")},
+		"request":        Request{Body: []byte("\x01the body is an event batch, opaque here")},
 		"channel-put":    ChannelPut{Spec: []byte(`{"name":"orders"}`), IfVersion: 300, Discard: true},
 		"channel-delete": ChannelDelete{Name: "orders", Discard: true},
 		"tick":           Tick{},
@@ -47,7 +47,7 @@ func samples() map[string]Command {
 			{First: 5, Last: 5, Kind: delivery.ReplayFailed, Attempts: 1},
 			{First: 6, Last: 6, Kind: delivery.Discarded, Reason: "não é preciso"},
 		}},
-		"source-batch": SourceRequest{Source: 7, Epoch: 4, After: 1, ID: 1 << 63, Checkpoint: []byte("lsn"), Body: []byte("\x01an event batch"),
+		"source-request": SourceRequest{Source: 7, Epoch: 4, After: 1, ID: 1 << 63, Checkpoint: []byte("lsn"), Body: []byte("\x01an event batch"),
 			Offsets: []PartitionOffset{{"orders/0", event.SourceOffset{Position: 300, Record: 2, Closed: true}}}},
 		"source-forget": SourceForget{Source: 7, Revision: 3},
 		"carry": Carry{ChannelIndex: 7, First: 40, Old: 9,
@@ -115,7 +115,7 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 		Status: OK, Index: 1000, FirstOrdinal: 5, Count: 3, Accepted: 1, Duplicates: 2, Poisoned: 1,
 		Dups: []Dup{{Ordinal: 6, Of: event.Position{Index: 9, Ordinal: 1}}, {Ordinal: 7, Of: event.Position{Index: 1000, Ordinal: 5}, Conflict: true}},
 	}
-	gotRequest, err := DecodeRequestResult(golden(t, "result-batch", request.Append(nil)))
+	gotRequest, err := DecodeRequestResult(golden(t, "result-request", request.Append(nil)))
 	require.NoError(t, err)
 	require.Equal(t, request, gotRequest)
 	channel := ChannelResult{Status: HasDeliveries, Index: 7, Version: 3, Changed: true, Message: "emitter x"}
@@ -125,9 +125,9 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 	outcomes, err := DecodeOutcomesResult(golden(t, "result-outcomes", OutcomesResult{Status: StaleEpoch}.Append(nil)))
 	require.NoError(t, err)
 	require.Equal(t, StaleEpoch, outcomes.Status)
-	plain, err := DecodePlainResult(golden(t, "result-plain", PlainResult{Status: NotEnabled, Message: "no"}.Append(nil)))
+	plain, err := DecodePlainResult(golden(t, "result-plain", PlainResult{Status: TooMany, Message: "no"}.Append(nil)))
 	require.NoError(t, err)
-	require.Equal(t, PlainResult{Status: NotEnabled, Message: "no"}, plain)
+	require.Equal(t, PlainResult{Status: TooMany, Message: "no"}, plain)
 	letters := LettersResult{Status: NoSuchIntent, States: []delivery.LetterState{
 		delivery.LetterOpen, delivery.LetterNotFound, delivery.LetterResolved, delivery.LetterInProgress, delivery.LetterExhausted, delivery.LetterForbidden,
 	}}
@@ -225,7 +225,7 @@ func FuzzDecodeResults(f *testing.F) {
 
 // Readers of the log must number the requests of an entry as the state machine does.
 func TestRequestBodyFindsEventsExactlyWhereDecodeDoes(t *testing.T) {
-	c := samples()["source-batch"].(SourceRequest)
+	c := samples()["source-request"].(SourceRequest)
 	b := Encode(c)
 	for n := 2; n <= len(b); n++ {
 		_, err := Decode(b[:n])

@@ -39,7 +39,7 @@ type JobStart struct {
 	FromLog bool
 	Force   bool // select poison too
 	NewIDs  bool
-	// IgnoreFilter sends dead letters that the target does not select. It needs feature level 5.
+	// IgnoreFilter sends dead letters that the target does not select.
 	IgnoreFilter bool
 
 	Type      string // an event type, or a prefix followed by *; "" selects all
@@ -50,7 +50,7 @@ type JobStart struct {
 	Group
 }
 
-// Group narrows a selection of dead letters. Its zero value selects all. Any other needs feature level 5.
+// Group narrows a selection of dead letters. Its zero value selects all.
 type Group struct {
 	Until       int64 // highest stamp of the dead letter
 	Fingerprint delivery.Fingerprint
@@ -72,7 +72,7 @@ type JobProgress struct {
 	From, Next uint64 // sequence numbers
 	JobResults
 	Resolved []uint64 // the delivered dead letters, ascending
-	Filtered []uint64 // the poison that its emitter does not select, ascending; needs feature level 5
+	Filtered []uint64 // the poison that its emitter does not select, ascending
 }
 
 // JobResults are the results of a job, or of a part of it. The counts are in events.

@@ -45,7 +45,7 @@ var kinds = [LastKind + 1]struct {
 	decode func(*wire.Reader) Command
 }{
 	KindClusterInit:   {"cluster-init", decodeClusterInit},
-	KindRequest:       {"batch", decodeRequest},
+	KindRequest:       {"request", decodeRequest},
 	KindChannelPut:    {"channel-put", decodeChannelPut},
 	KindChannelDelete: {"channel-delete", decodeChannelDelete},
 	KindTick:          {"tick", decodeTick},
@@ -65,7 +65,7 @@ var kinds = [LastKind + 1]struct {
 	KindJobStart:      {"job-start", decodeJobStart},
 	KindJobControl:    {"job-control", decodeJobControl},
 	KindJobProgress:   {"job-progress", decodeJobProgress},
-	KindSourceRequest: {"source-batch", decodeSourceRequest},
+	KindSourceRequest: {"source-request", decodeSourceRequest},
 	KindSourceForget:  {"source-forget", decodeSourceForget},
 	KindVerdicts:      {"verdicts", decodeVerdicts},
 	KindRemovedNodes:  {"removed-nodes", decodeRemovedNodes},

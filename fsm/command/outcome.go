@@ -23,9 +23,9 @@ type Outcome struct {
 	// Batch is the id of their batch, encoded only with Positions. A later owner needs it to
 	// rebuild and replay the dead letters with the same id (P6).
 	Batch [16]byte
-	// Wait is for Failed only, and needs feature level 4.
+	// Wait is for Failed only.
 	Wait Wait
-	// Fingerprint is for Dead and Poison only, and needs feature level 5.
+	// Fingerprint is for Dead and Poison only.
 	Fingerprint delivery.Fingerprint
 }
 

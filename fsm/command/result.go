@@ -13,27 +13,25 @@ type Status uint8
 
 // The statuses.
 const (
-	OK                 Status = 1
-	StaleSpec          Status = 2  // the request was validated against another spec version; validate again and retry
-	NoSuchChannel      Status = 3  // also if the channel was deleted and recreated
-	DedupFull          Status = 4  // no room for more ids, and on_full is refuse
-	Malformed          Status = 5  // the command is invalid
-	StaleEpoch         Status = 6  // the owner or epoch has changed
-	NoSuchEmitter      Status = 7  // the emitter, the source or its channel does not exist
-	VersionMismatch    Status = 8  // IfVersion does not match, or the source has moved on
-	HasDeliveries      Status = 9  // the removal would lose deliveries, and Discard is not set
-	NotEnabled         Status = 10 // the command's feature is not enabled
-	AlreadyInitialized Status = 11 // the cluster has another id already
-	TooMany            Status = 12 // a limit on channels, emitters, partitions, open intents or carried spans
-	NoSuchIntent       Status = 13 // the required audit intent is missing or closed (I9)
-	AlreadyClosed      Status = 14 // the intent has another outcome, or the source's request is already committed
-	NotNeeded          Status = 15 // the events of a carry are no longer needed, or have moved
+	OK              Status = 1
+	StaleSpec       Status = 2  // the request was validated against another spec version; validate again and retry
+	NoSuchChannel   Status = 3  // also if the channel was deleted and recreated
+	DedupFull       Status = 4  // no room for more ids, and on_full is refuse
+	Malformed       Status = 5  // the command is invalid
+	StaleEpoch      Status = 6  // the owner or epoch has changed
+	NoSuchEmitter   Status = 7  // the emitter, the source or its channel does not exist
+	VersionMismatch Status = 8  // IfVersion does not match, or the source has moved on
+	HasDeliveries   Status = 9  // the removal would lose deliveries, and Discard is not set
+	TooMany         Status = 10 // a limit on channels, emitters, partitions, open intents or carried spans
+	NoSuchIntent    Status = 11 // the required audit intent is missing or closed (I9)
+	AlreadyClosed   Status = 12 // the intent has another outcome, or the source's request is already committed
+	NotNeeded       Status = 13 // the events of a carry are no longer needed, or have moved
 )
 
 var statusNames = [...]string{
 	OK: "ok", StaleSpec: "stale-spec", NoSuchChannel: "no-such-channel", DedupFull: "dedup-full", Malformed: "malformed",
 	StaleEpoch: "stale-epoch", NoSuchEmitter: "no-such-emitter", VersionMismatch: "version-mismatch",
-	HasDeliveries: "has-deliveries", NotEnabled: "not-enabled", AlreadyInitialized: "already-initialized", TooMany: "too-many",
+	HasDeliveries: "has-deliveries", TooMany: "too-many",
 	NoSuchIntent: "no-such-intent", AlreadyClosed: "already-closed", NotNeeded: "not-needed",
 }
 

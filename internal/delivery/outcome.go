@@ -53,7 +53,7 @@ const MaxReason = 256
 // an event an id of its own and recognises it by this text, so the text never changes.
 const ReasonNeverSent = "the event is poison: it is invalid, or the emitter's filter could not decide it within the cost limit"
 
-// FilterFailed begins the reason of such poison if the filter failed, from feature level 5. It never changes either.
+// FilterFailed begins the reason of such poison if the filter failed. It never changes either.
 const FilterFailed = "the emitter's filter failed: "
 
 // LetterState is the state in which a lookup, claim, release or discard found a dead letter. The numbers are

@@ -60,7 +60,7 @@ func TestTextShowsOnlyWhereItIsAskedFor(t *testing.T) {
 	require.Equal(t, "deliver: refused: 4111\uFFFD", Reveal(err))
 
 	encoded, _ := json.Marshal(text)
-	require.Equal(t, `"NDExMf8="`, string(encoded), "as version 0.1.0 sends it")
+	require.Equal(t, `"NDExMf8="`, string(encoded))
 	var decoded Text
 	require.NoError(t, json.Unmarshal(encoded, &decoded))
 	require.Equal(t, In(err), decoded)

@@ -131,6 +131,9 @@ func (c *Channel) normalize() {
 	orElse(&c.Source, "/channels/"+c.Name)
 	orElse(&c.Type, defaultType)
 	orElse(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
+	if c.Order == OrderKey {
+		orElse(&c.OnMissingKey, MissingKeyReject)
+	}
 	c.Types, c.IDFrom, c.KeyFrom = orNil(c.Types), orNil(c.IDFrom), orNil(c.KeyFrom)
 	c.normalizeSources()
 	if len(c.Schemas) == 0 {

@@ -16,9 +16,6 @@ func (c *Channel) RequiresKey() bool {
 	return c.Order == OrderKey && c.OnMissingKey == MissingKeyReject
 }
 
-// MissingKeyUnset reports whether the channel orders by key, but does not say how to treat an event without one.
-func (c *Channel) MissingKeyUnset() bool { return c.Order == OrderKey && c.OnMissingKey == "" }
-
 func (c *Channel) validateKey(p *problems) {
 	p.pointers("key_from", c.KeyFrom)
 	if c.OnMissingKey != "" {

@@ -135,27 +135,18 @@ func (c *Channel) UnmarshalJSON(b []byte) error {
 
 // UnmarshalJSON decodes over the defaults of the kind, and refuses unknown keys.
 func (e *Emitter) UnmarshalJSON(b []byte) error {
-	var keys struct {
-		Name, Kind        string
-		Batch, Compaction json.RawMessage
-	}
+	var keys struct{ Kind string }
 	if err := json.Unmarshal(b, &keys); err != nil {
 		return err
 	}
-	return e.decode(keys.Name, keys.Kind, keys.Batch != nil, keys.Compaction != nil, func(dst any) error { return strictJSON(b, dst) })
+	return e.decode(keys.Kind, func(dst any) error { return strictJSON(b, dst) })
 }
 
-// decode fills e over the defaults of its kind. It accepts compaction as the former name of batch.
-func (e *Emitter) decode(name, kind string, hasBatch, hasCompaction bool, unmarshal func(any) error) error {
-	if hasBatch && hasCompaction {
-		return fmt.Errorf("emitter %.64q has both batch and compaction, its former name; keep only batch", name)
-	}
+// decode fills e over the defaults of its kind.
+func (e *Emitter) decode(kind string, unmarshal func(any) error) error {
 	*e = presetEmitter(kind)
 	e.Batch.Bytes = leftOut
 	defer e.Batch.bound(kind)
-	if hasCompaction {
-		return unmarshal((*storedEmitter)(e))
-	}
 	type plain Emitter
 	return unmarshal((*plain)(e))
 }
@@ -180,10 +171,7 @@ func (e *Emitter) UnmarshalYAML(unmarshal func(any) error) error {
 		return err
 	}
 	kind, _ := all["kind"].(string)
-	name, _ := all["name"].(string)
-	_, hasBatch := all["batch"]
-	_, hasCompaction := all["compaction"]
-	return e.decode(name, kind, hasBatch, hasCompaction, unmarshal)
+	return e.decode(kind, unmarshal)
 }
 
 // UnmarshalYAML lets max_keys be written as 10M.

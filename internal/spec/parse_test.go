@@ -121,7 +121,7 @@ func TestMistakesAreNamedByLineAndColumn(t *testing.T) {
 		{minimal + "  emitters:\n  - name: x\n    kind: webhook\n    retry:\n      backoff: {minimum: 1s}\n", `9:17: unknown field "minimum"`},
 		{minimal + "  emitters:\n  - name: x\n    kind: webhook\n    webhook: {url: http://x, timout: 1s}\n", `8:30: unknown field "timout"`},
 		{minimal + "  emitters: yes\n", `5:13`},
-		{minimal + "  emitters:\n  - name: x\n    kind: file\n    compaction: {events: lots}\n", `8:26`},
+		{minimal + "  emitters:\n  - name: x\n    kind: file\n    batch: {events: lots}\n", `8:21`},
 		{"channels:\n- name: [a\n", `2:`},
 		{"", "no channels"},
 		{"channels: []\n", "no channels"},
@@ -281,7 +281,7 @@ func TestBatchOfSeveralEventsHasAByteLimit(t *testing.T) {
 		`{"events":1,"bytes":"5B"}`:   {Events: 1, Bytes: 5},
 		`{"events":4,"bytes":"4KiB"}`: {Events: 4, Bytes: 4096},
 	} {
-		emitter := `{"name":"e","kind":"webhook","webhook":{"url":"http://x.example/"},"compaction":` + text + `}`
+		emitter := `{"name":"e","kind":"webhook","webhook":{"url":"http://x.example/"},"batch":` + text + `}`
 		c, err := ParseJSON([]byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[` + emitter + `]}`))
 		require.NoError(t, err)
 		require.Equal(t, want, c.Emitters[0].Batch, text)
@@ -292,7 +292,7 @@ func TestBatchOfSeveralEventsHasAByteLimit(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, all[0].Emitters[0].Batch, text)
 	}
-	c, err := ParseJSON([]byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"file","compaction":{"events":7}}]}`))
+	c, err := ParseJSON([]byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"file","batch":{"events":7}}]}`))
 	require.NoError(t, err)
 	require.Equal(t, Size(8<<20), c.Emitters[0].Batch.Bytes)
 }

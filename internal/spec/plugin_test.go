@@ -28,7 +28,7 @@ func TestAPluginsSpecHasNeitherPathsNorCredentials(t *testing.T) {
 			continue
 		}
 		require.NoError(t, err)
-		stored, err := ParseStored(channels[0].Canonical())
+		stored, err := ParseJSON(channels[0].Canonical())
 		require.NoError(t, err)
 		require.Equal(t, channels[0].Canonical(), stored.Canonical())
 	}

@@ -28,7 +28,7 @@ func TestAQueueRefusesSettingsThatItWouldIgnore(t *testing.T) {
 			continue
 		}
 		require.NoError(t, all[0].Validate())
-		stored, err := ParseStored(all[0].Canonical())
+		stored, err := ParseJSON(all[0].Canonical())
 		require.NoError(t, err)
 		require.Equal(t, all[0], stored)
 		require.Equal(t, 5, stored.Emitters[0].Retry.MaxAttempts)

@@ -16,7 +16,7 @@ func TestRateSurvivesTheStoredFormAndNeedsAUnit(t *testing.T) {
 		require.NoError(t, err)
 		stored := all[0].Canonical()
 		require.Equal(t, want > 0, HasKey(stored, "emitters.rate"))
-		c, err := ParseStored(stored)
+		c, err := ParseJSON(stored)
 		require.NoError(t, err)
 		require.Equal(t, want, c.Emitters[0].Rate.Interval())
 	}

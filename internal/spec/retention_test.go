@@ -18,18 +18,6 @@ func TestABacklogBecomesDeadLettersByDefaultWhereTheChannelAllowsIt(t *testing.T
 		require.NoError(t, err)
 		require.Equal(t, want, c.GivesUpBacklog(), text)
 		require.EqualValues(t, 75, c.Retention.BacklogLimit(100))
-		require.NotContains(t, string(c.Canonical()), "max_unresolved", "an older node would read 0 as a limit")
-	}
-}
-
-func TestAnExistingChannelKeepsTheFormerBacklogDefaults(t *testing.T) {
-	former := Retention{MaxUnresolved: 10 << 30, OnUnresolved: "refuse"}
-	for _, c := range []struct{ stored, applied, want Retention }{
-		{stored: former, want: former},
-		{former, Retention{OnUnresolved: "dead_letter"}, Retention{OnUnresolved: "dead_letter"}},
-		{stored: Retention{MaxUnresolved: 10 << 30}},
-	} {
-		c.applied.KeepFormerDefaults(c.stored)
-		require.Equal(t, c.want, c.applied)
+		require.NotContains(t, string(c.Canonical()), "max_unresolved", "the default depends on the node")
 	}
 }

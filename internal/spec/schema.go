@@ -71,7 +71,7 @@ type validator struct {
 
 // CompileSchema compiles a JSON Schema, as draft 2020-12 unless $schema names another draft. It rejects
 // external references and schemas that exceed the limits in docs/reference/limits.md. Only Validate limits the memory,
-// because an earlier version may have stored a costlier schema.
+// so that a stored schema still compiles if a later release counts its cost differently.
 func CompileSchema(raw RawJSON) (*Schema, error) { return compileSchema(raw, &budget{math.MaxInt}) }
 
 func compileSchema(raw RawJSON, b *budget) (*Schema, error) {

@@ -69,7 +69,8 @@ const (
 )
 
 // Retention limits the events that the log keeps for a channel. MaxUnresolved and OnUnresolved stay zero if
-// they are not set, so that an older node applies its own defaults. See BacklogLimit and Channel.GivesUpBacklog.
+// they are not set, because their defaults depend on the node and the channel.
+// See BacklogLimit and Channel.GivesUpBacklog.
 type Retention struct {
 	Keep          Duration `json:"keep" yaml:"keep"`
 	MaxUnresolved Size     `json:"max_unresolved,omitempty" yaml:"max_unresolved"`
@@ -141,9 +142,8 @@ type Webhook struct {
 	Mode string `json:"mode,omitempty" yaml:"mode"`
 	// DenyPrivate allows connections to public internet addresses only. It is off by default, because many
 	// destinations are inside a private network.
-	DenyPrivate bool `json:"deny_private,omitempty" yaml:"deny_private"`
-	// TLS is left out of the stored form when it is empty, because older nodes do not know the key.
-	TLS WebhookTLS `json:"tls,omitzero" yaml:"tls"`
+	DenyPrivate bool       `json:"deny_private,omitempty" yaml:"deny_private"`
+	TLS         WebhookTLS `json:"tls,omitzero" yaml:"tls"`
 }
 
 // The values of webhook.mode.

@@ -11,35 +11,19 @@ func withEmitter(fields string) []byte {
 	return []byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[{"name":"e",` + fields + `}]}`)
 }
 
-func TestBatchIsShownToUsersAndStoredAsCompaction(t *testing.T) {
-	for _, key := range []string{"batch", "compaction"} {
-		text := withEmitter(`"kind":"file","` + key + `":{"events":7}`)
-		c, err := ParseJSON(text)
-		require.NoError(t, err)
-		require.Equal(t, c, parseOne(t, "channels: ["+string(text)+"]"))
+func TestStoredFormHasTheKeysThatUsersWrite(t *testing.T) {
+	text := withEmitter(`"kind":"file","batch":{"events":7}`)
+	c, err := ParseJSON(text)
+	require.NoError(t, err)
+	require.Equal(t, c, parseOne(t, "channels: ["+string(text)+"]"))
+	require.Contains(t, string(c.Canonical()), `"batch":{"events":7,"bytes":"8MiB","linger":"1s"}`)
+	output, err := json.Marshal(c)
+	require.NoError(t, err)
+	require.Equal(t, string(output), string(c.Canonical()))
 
-		const limits = `:{"events":7,"bytes":"8MiB","linger":"1s"}`
-		require.Contains(t, string(c.Canonical()), `"compaction"`+limits)
-		require.NotContains(t, string(c.Canonical()), "batch")
-		output, err := json.Marshal(c)
-		require.NoError(t, err)
-		require.Contains(t, string(output), `"batch"`+limits)
-
-		next := c.clone()
-		next.Emitters[0].Batch.Events = 8
-		require.Equal(t, []Change{{"emitters[e].batch.events", []byte("7"), []byte("8")}}, Diff(&c, &next))
-
-		_, err = ParseStored(text)
-		require.Equal(t, key == "batch", err != nil, "older nodes reject batch in the log")
-	}
-}
-
-func TestBatchAndCompactionTogetherAreRejected(t *testing.T) {
-	text := withEmitter(`"kind":"file","batch":{"events":7},"compaction":{"events":7}`)
-	_, err := ParseJSON(text)
-	require.ErrorContains(t, err, `emitter "e" has both batch and compaction`)
-	_, err = ParseYAML([]byte("channels: [" + string(text) + "]"))
-	require.ErrorContains(t, err, `emitter "e" has both batch and compaction`)
+	next := c.clone()
+	next.Emitters[0].Batch.Events = 8
+	require.Equal(t, []Change{{"emitters[e].batch.events", []byte("7"), []byte("8")}}, Diff(&c, &next))
 }
 
 func TestR16R17UnusableURLsAreRefusedButStillLoad(t *testing.T) {
@@ -53,7 +37,7 @@ func TestR16R17UnusableURLsAreRefusedButStillLoad(t *testing.T) {
 		"http://h/?token=${env:TOKEN}":  "",
 		"http://h/${file:/my keys/a}":   "",
 	} {
-		c, err := ParseStored(withEmitter(`"kind":"webhook","webhook":{"url":"` + address + `"}`))
+		c, err := ParseJSON(withEmitter(`"kind":"webhook","webhook":{"url":"` + address + `"}`))
 		require.NoError(t, err)
 		require.Equal(t, address, c.Emitters[0].Webhook.URL)
 		if want == "" {

@@ -45,7 +45,7 @@ const (
 	strict  = `{"ttl":"1h","max_attempts":4,"backoff":{"min":"50ms","max":"500ms","jitter":0.2}}`
 	one     = `{"events":1,"linger":"0s"}`
 	many    = `{"events":50,"bytes":"256KiB","linger":"200ms"}`
-	files   = `{"name":"files","kind":"file","start":"earliest","compaction":{"events":200,"bytes":"1MiB","linger":"500ms"},
+	files   = `{"name":"files","kind":"file","start":"earliest","batch":{"events":200,"bytes":"1MiB","linger":"500ms"},
 		"retry":` + patient + `,"file":{"directory":"out"}}`
 )
 
@@ -65,7 +65,7 @@ func LoadSpec() map[string]string {
 }
 
 func hook(base func(emitter string) string, name, batch, retry string) string {
-	return fmt.Sprintf(`{"name":%q,"kind":"webhook","start":"earliest","idempotent_by":"event-id","compaction":%s,"retry":%s,
+	return fmt.Sprintf(`{"name":%q,"kind":"webhook","start":"earliest","idempotent_by":"event-id","batch":%s,"retry":%s,
 		"webhook":{"url":"%s/d/%s","timeout":"3s"}}`, name, batch, retry, base(name), name)
 }
 

@@ -19,8 +19,6 @@ const (
 
 // grant tells another node who is calling (docs/internals/format/cluster.md). It contains neither the credential nor
 // roles: the receiver trusts its peer to have verified the credential, and looks up the roles itself.
-//
-// Older versions know only the first four fields, and refuse a grant without Token.
 type grant struct {
 	Actor   string `json:"actor"`
 	Token   string `json:"token,omitempty"` // the ID of a static token

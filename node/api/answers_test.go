@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
-	"penstock/fsm/command"
 	"penstock/internal/delivery"
 )
 
@@ -20,7 +19,6 @@ func TestAnswersKeepTheirBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.api.deps.Ready = func() error { return nil }
-		s.Commit(command.Feature{Level: 4})
 		var got strings.Builder
 		call := func(request string) string {
 			method, rest, _ := strings.Cut(request, " ")

@@ -97,10 +97,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
-	a.awaitFeatures(ctx)
 	have, _ := a.deps.Machine.Channel(edit.Name)
-	a.defaultMissingKey(edit, &have.Spec)
-	edit.Retention.KeepFormerDefaults(have.Spec.Retention)
 	full, err := edit.WithKept(&have.Spec)
 	want := &full
 	version, prob := ifMatch(r, have)

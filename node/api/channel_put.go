@@ -10,7 +10,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/fsm/command"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 )
@@ -62,25 +61,9 @@ func preconditionFailed(detail string) *problem {
 	return newProblem(http.StatusPreconditionFailed, apitype.KindPrecondition, "channel not changed", detail).notCommitted()
 }
 
-// defaultMissingKey sets on_missing_key to reject if the spec leaves it open. It is no ordinary default, because it
-// has two exceptions: a channel that predates the field keeps working, and older members do not know the field.
-func (a channelAPI) defaultMissingKey(want, have *spec.Channel) {
-	if !want.MissingKeyUnset() || have.MissingKeyUnset() {
-		return
-	}
-	want.OnMissingKey = spec.MissingKeyReject
-	if a.deps.Machine.CheckEnabled(command.Encode(command.ChannelPut{Spec: want.Canonical()})) != nil {
-		want.OnMissingKey = ""
-	}
-}
-
 // warnings lists the likely mistakes of a valid spec. An unreadable secret is no error, because it may be
 // installed later, or only on other nodes.
 func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []string) {
-	if want.MissingKeyUnset() {
-		out = append(out, "order: key accepts events without a key and does not order them; "+
-			"set on_missing_key to reject or unordered (needs feature level 4)")
-	}
 	out = append(out, want.InboundWarnings()...)
 	out = append(out, a.queueWarnings(want)...)
 	for _, name := range a.filesInDataDir(want) {

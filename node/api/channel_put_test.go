@@ -9,27 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
-	"penstock/cluster"
-	"penstock/fsm"
-	"penstock/fsm/command"
 )
 
 func (s *surface) putByKey(fields string, headers ...string) answer {
 	return s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"key"`+fields+`}`, headers...)
 }
 
-// upgradedCluster has only members that allow every feature.
-type upgradedCluster struct{ Cluster }
-
-func (upgradedCluster) Members() []cluster.Member {
-	return []cluster.Member{{ID: "n1", Health: cluster.HealthAlive, NodeInfo: cluster.NodeInfo{FeatureMax: fsm.FeatureLevel}}}
-}
-
 func TestANewChannelRefusesEventsWithoutAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
-		s.api.deps.Cluster = upgradedCluster{s.Bed}
-		time.AfterFunc(time.Second, func() { s.Commit(command.Feature{Level: fsm.FeatureLevel}) }) // the cluster has just formed
 		require.NotContains(t, s.putByKey("").ok(nil).body, "warnings")
 		require.Contains(t, s.putByKey("").ok(nil).body, `"changed":false`)
 		require.Equal(t, "key", s.call("POST", ordersPath, "{}", jsonType).problem(400, "bad-event").Field)
@@ -47,17 +35,6 @@ func TestANewChannelRefusesEventsWithoutAKey(t *testing.T) {
 		s.putByKey("").ok(nil)
 		s.call("POST", ordersPath, "{}", jsonType).problem(400, "bad-event")
 	})
-}
-
-func TestAnOlderChannelKeepsAcceptingEventsWithoutAKey(t *testing.T) {
-	s := newSurface(t)
-	s.Commit(command.Feature{Level: 3})
-	require.Contains(t, s.putByKey("").ok(nil).body, "does not order them")
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
-	require.Contains(t, s.putByKey(`,"type":"changed"`).ok(nil).body, "does not order them")
-	s.call("POST", ordersPath, "{}", jsonType).ok(nil)
-	s.putByKey(`,"on_missing_key":"reject"`).ok(nil)
-	s.call("POST", ordersPath, "{}", jsonType).problem(400, "bad-event")
 }
 
 func TestIfMatchPreventsALostUpdate(t *testing.T) {

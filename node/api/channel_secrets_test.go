@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"penstock/fsm/command"
 )
 
 func (s *surface) putWebhook(fields string) answer {
@@ -29,11 +27,3 @@ func TestHole17ViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
 	s.putWebhook(`"url":"https://x.example/","headers":{"X-Auth":"REDACTED"}`).problem(400, "bad-request") // another URL
 }
 
-func TestNewWebhookSettingsWaitForTheOldestNode(t *testing.T) {
-	for _, fields := range []string{`"url":"https://x.example/${env:A}"`, `"url":"https://x.example/","tls":{"ca":"${env:A}"}`} {
-		s := newSurface(t)
-		require.Contains(t, s.putWebhook(fields).problem(409, "conflict").Detail, "upgraded")
-		s.Commit(command.Feature{Level: 3})
-		s.putWebhook(fields).ok(nil)
-	}
-}

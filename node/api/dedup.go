@@ -43,9 +43,6 @@ func (a clusterAPI) boundDedup(r *http.Request, in body[apitype.DedupRequest]) (
 
 func (a clusterAPI) commitBound(ctx context.Context, bound apitype.Size) *problem {
 	cmd := command.DedupBound{Bytes: uint64(bound)}
-	if prob := a.requireEnabled(cmd, "bound not changed"); prob != nil {
-		return prob
-	}
 	switch result, prob := a.commitPlain(ctx, cmd); {
 	case prob != nil:
 		return prob

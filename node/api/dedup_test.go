@@ -6,14 +6,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
-	"penstock/fsm"
-	"penstock/fsm/command"
 )
 
 func TestDedupBoundIsChangedAndShown(t *testing.T) {
 	s := newSurface(t)
-	s.call("PUT", "/v1/cluster/dedup", `{"bound":"4MiB"}`).problem(409, "conflict")
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	s.call("PUT", "/v1/cluster/dedup", `{"bound":"1B"}`).problem(400, "bad-request")
 	s.call("PUT", "/v1/cluster/dedup", `{"bound":4194304}`).problem(400, "bad-request")
 	s.Put(orders())

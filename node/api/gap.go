@@ -28,7 +28,7 @@ func (a channelAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], v
 	req, prob := in.decode()
 	answer := apitype.GapDecision{Channel: r.PathValue("channel"), Source: r.PathValue("source"), Skip: skip}
 	act := actOf(r, "source."+verb, req.Reason, pathTargets(r)...)
-	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason), a.requireEnabled(command.GapDecision{}, "gaps are not recorded yet")); prob != nil {
+	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
 		return none, a.reject(ctx, act, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {

@@ -16,7 +16,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster"
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/stranger"
@@ -119,7 +118,6 @@ func TestSec11AReplayCannotChooseAnotherBoundary(t *testing.T) {
 // applyStripe applies an exactly-once channel, and returns the warnings.
 func (s *surface) applyStripe(inbound, more string) []string {
 	s.t.Setenv("TEST_NEW", "x")
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	var applied struct{ Warnings []string }
 	s.call("PUT", "/v1/channels/orders", `{"semantics":"exactly-once","order":"none",
 		"inbound":{"scheme":"stripe","secrets":["${env:TEST_NEW}"]`+inbound+`}`+more+`}`, jsonType).ok(&applied)

@@ -15,8 +15,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/fsm"
-	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 )
@@ -88,7 +86,6 @@ func (s *surface) putInbound(c spec.Channel, in spec.Inbound, secret string) {
 	s.t.Setenv("TEST_NEW", secret)
 	in.Secrets = []string{"${env:TEST_OLD}", "${env:TEST_NEW}"}
 	c.Inbound = &in
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	s.Put(c)
 }
 

@@ -86,7 +86,7 @@ func (a jobAPI) plan(req *apitype.JobRequest) (j fsm.Job, prob *problem) {
 	if result.Status != command.OK {
 		return j, jobConflict(result.Message)
 	}
-	return j, a.requireEnabled(c, "job refused")
+	return j, nil
 }
 
 // preview reads up to limit batches, within half of the request's remaining time.

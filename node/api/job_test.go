@@ -18,7 +18,6 @@ func jobBody(kind, more string) string {
 
 func withLettersForJobs(t *testing.T) (*surface, []string) {
 	s := newSurface(t)
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	return s, s.DeadLetters("n1", 3)
 }
 
@@ -90,17 +89,14 @@ func TestReplayBeyondTheRepeatWindowWarns(t *testing.T) {
 	}
 }
 
-func TestCopyByIDNeedsATargetAndItsFeatureLevel(t *testing.T) {
+func TestCopyByIDNeedsATarget(t *testing.T) {
 	s := newSurface(t)
 	code, _ := s.post("/v1/dlq/replay", `{"ids":["a"],"copy":true}`)
 	require.Equal(t, 400, code)
-	code, _ = s.post("/v1/dlq/replay", `{"ids":["a"],"copy":true,"to":"other"}`)
-	require.Equal(t, 409, code)
 }
 
 func TestSec02TheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
 	s, tokens, _ := guarded(t)
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	id := s.DeadLetters("n2", 1)[0]
 	for path, body := range map[string]string{
 		"/v1/dlq/replay": `{"ids":["` + id + `"],"ignore_filter":true}`,

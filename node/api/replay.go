@@ -24,8 +24,6 @@ const (
 	// destination the time of the default webhook.timeout.
 	maxReplayWait = 20 * time.Second
 	exportBuffer  = 64 << 10
-	// copyLevel is the feature level for copies. An older owner would close the dead letter.
-	copyLevel = 4
 )
 
 func checkAct(req apitype.ActRequest) *problem {
@@ -46,10 +44,6 @@ func checkAct(req apitype.ActRequest) *problem {
 func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActRequest]) (apitype.ActResult, *problem) {
 	req, prob := in.decode()
 	prob = cmp.Or(prob, checkAct(req))
-	if level := a.deps.Machine.Feature(); prob == nil && req.Copy && level < copyLevel {
-		detail := fmt.Sprintf("a copy needs feature level %d, but the cluster is at level %d", copyLevel, level)
-		prob = newProblem(http.StatusConflict, apitype.KindConflict, "replay refused", detail).notCommitted()
-	}
 	act := actOf(r, "dlq.replay", req.Reason, req.IDs...)
 	if prob != nil {
 		return apitype.ActResult{}, a.reject(r.Context(), act, prob)

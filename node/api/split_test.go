@@ -8,8 +8,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/fsm"
-	"penstock/fsm/command"
 	"penstock/internal/spec"
 )
 
@@ -40,7 +38,6 @@ const twoAlerts = `{"alerts":[{"status":"firing","n":1},{"status":"resolved","n"
 
 func TestEachElementGetsItsTypeAndIsADuplicateWhenItComesAgain(t *testing.T) {
 	s := newSurface(t)
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	s.Put(splitting(func(c *spec.Channel) { c.IDFrom = []string{"/n"} }))
 	require.Equal(t, []int{2, 0, 0}, s.call("POST", ordersPath, twoAlerts, jsonType).counts())
 	require.Equal(t, []int{1, 1, 0}, s.call("POST", ordersPath, `{"alerts":[{"n":3},{"n":1}]}`, jsonType, "Penstock-Type: own").counts())
@@ -51,7 +48,6 @@ func TestEachElementGetsItsTypeAndIsADuplicateWhenItComesAgain(t *testing.T) {
 
 func TestAnElementWithoutAUsableTypeFollowsOnInvalid(t *testing.T) {
 	s := newSurface(t)
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	for _, bad := range []string{`{}`, `{"status":""}`, `{"status":{}}`, `{"status":"a\n"}`, `{"status":"` + strings.Repeat("x", 5000) + `"}`} {
 		body := `{"alerts":[{"status":"ok"},` + bad + `]}`
 		s.Put(splitting(func(*spec.Channel) {}))

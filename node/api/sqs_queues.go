@@ -118,7 +118,6 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64) e
 		c.auditForbidden(ctx, act)
 		return sqs.KindOf(err).Errorf("%v to create or change a queue of the channel %s", err, want.Name)
 	}
-	c.awaitFeatures(ctx)
 	have, _ := c.deps.Machine.Channel(want.Name)
 	if have.Version != version {
 		return sqs.ErrChanged

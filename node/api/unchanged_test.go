@@ -5,9 +5,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"penstock/fsm"
-	"penstock/fsm/command"
 )
 
 // F04: putting an unchanged spec or deleting a missing channel gets the usual answer. Neither writes a command or a
@@ -33,7 +30,6 @@ func TestF04UnchangedChannelIsNotWritten(t *testing.T) {
 	require.Equal(t, true, again["changed"])
 	require.Len(t, tr.take(), 1)
 
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
 	s.call("PUT", "/v1/cluster/dedup", `{"bound":"4MiB"}`).ok(nil)
 	require.Len(t, tr.take(), 1)
 	before = s.Applied()

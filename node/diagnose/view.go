@@ -163,7 +163,7 @@ func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 	})
 }
 
-const runsSilently = "it runs, but did not say how it fares; it may be overloaded, or of an older version"
+const runsSilently = "it runs, but did not say how it fares; it may be overloaded"
 
 func (v *view) nodes(emitters []emitter) []apitype.Node {
 	owns := map[string]int{}

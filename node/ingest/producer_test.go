@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
@@ -84,7 +83,6 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 
 func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRefuses(t *testing.T) {
 	s, bed, _ := newService(t)
-	bed.Commit(command.Feature{Level: fsm.FeatureLevel})
 	c := orders
 	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullRefuse}
 	ch := bed.Put(c)

@@ -17,7 +17,6 @@ import (
 
 func TestSec03OnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
 	s, bed, _ := newService(t)
-	bed.Commit(command.Feature{Level: fsm.FeatureLevel})
 	put := func(name string) fsm.ChannelInfo {
 		return bed.Put(spec.Channel{
 			Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Schemas: map[string]spec.RawJSON{"urn:v:1": spec.RawJSON(`{}`)},

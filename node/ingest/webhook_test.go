@@ -13,8 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/fsm"
-	"penstock/fsm/command"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/node/ingest/inbound"
@@ -50,7 +48,6 @@ func TestAWebhookCommitsOnlyIfASecretOfTheLatestSpecVerifiesIt(t *testing.T) {
 	} {
 		s, bed, _ := newService(t)
 		s.deps.Secrets = secret.NewStore(secret.Policy{Env: []string{"TEST_*"}})
-		bed.Commit(command.Feature{Level: fsm.FeatureLevel})
 		old := bed.Put(fromGitHub("RIGHT"))
 		bed.Put(fromGitHub(c.secrets...))
 
@@ -70,7 +67,6 @@ func TestAWebhookCommitsOnlyIfASecretOfTheLatestSpecVerifiesIt(t *testing.T) {
 func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, bed, _ := newService(t)
-		bed.Commit(command.Feature{Level: fsm.FeatureLevel})
 		bed.ReadIndexError = errors.New("no leader")
 		for range 2 {
 			_, err := s.WebhookChannel(t.Context(), orders.Name)

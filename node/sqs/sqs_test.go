@@ -40,7 +40,7 @@ func (*echo) Purge(context.Context, Queue) error           { return nil }
 func (*echo) Count(context.Context, Queue) (Counts, error) { return Counts{}, nil }
 
 func (e *echo) Put(_ context.Context, c *spec.Channel, _ uint64) error {
-	stored, err := spec.ParseStored(c.Canonical())
+	stored, err := spec.ParseJSON(c.Canonical())
 	require.NoError(e.t, err)
 	require.NoError(e.t, stored.Validate())
 	return nil

@@ -31,7 +31,7 @@ func newStateMetrics(m *fsm.Machine) *stateMetrics {
 		filtered:   desc("filtered_deliveries_total", "Events that the emitter did not select, since it was created.", "channel", "emitter"),
 		keys:       desc("dedup_keys", "Producer ids remembered for dedup.", "channel"),
 		dedupBytes: desc("dedup_bytes", "Memory used by the ids of all channels, as counted for the limit."),
-		dedupBound: desc("dedup_bound_bytes", "Memory limit for the ids of all channels; 0 until every member supports the limit."),
+		dedupBound: desc("dedup_bound_bytes", "Memory limit for the ids of all channels."),
 		window:     desc("dedup_window_seconds", "Effective dedup window: repeats within this time are recognised.", "channel"),
 		declared:   desc("dedup_declared_window_seconds", "Dedup window declared in the spec.", "channel"),
 		full: desc("dedup_full_ratio",

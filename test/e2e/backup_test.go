@@ -38,7 +38,7 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 	ctx, old, hook := t.Context(), startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"}), startReceiver(t)
 	c := old.client()
 	for name, emitter := range map[string]string{
-		"orders":  fileEmitter("files", "out", `"compaction":{"events":50,"bytes":"1MiB","linger":"100ms"}`),
+		"orders":  fileEmitter("files", "out", `"batch":{"events":50,"bytes":"1MiB","linger":"100ms"}`),
 		"refused": webhookEmitter("hook", hook.url(), `"dead_letter":{"max_retries":0}`),
 	} {
 		_, err := c.PutChannel(ctx, name, channelSpec(name, "", emitter), client.PutOptions{})

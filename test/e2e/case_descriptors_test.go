@@ -21,7 +21,7 @@ func TestR06IdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{nodes: 1, openFiles: 150, segmentBytes: "1MiB"})
 	p, out := g.nodes[0], filepath.Join(t.TempDir(), "out")
-	emitter := fmt.Sprintf(`{"name":"out","kind":"file","compaction":{"events":1},"file":{"directory":%q}}`, out)
+	emitter := fmt.Sprintf(`{"name":"out","kind":"file","batch":{"events":1},"file":{"directory":%q}}`, out)
 	_, err := g.client().PutChannel(context.Background(), "c", channelSpec("c", "", emitter), client.PutOptions{})
 	require.NoError(t, err)
 	for range 200 {

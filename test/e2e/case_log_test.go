@@ -30,7 +30,7 @@ func TestB29S18NodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"})
 	c := g.client()
 	ctx := context.Background()
-	_, err := c.PutChannel(ctx, "cut", channelSpec("cut", `"retention":{"keep":"2s"}`, fileEmitter("files", "out", `"compaction":{"events":200,"linger":"200ms"}`)), client.PutOptions{})
+	_, err := c.PutChannel(ctx, "cut", channelSpec("cut", `"retention":{"keep":"2s"}`, fileEmitter("files", "out", `"batch":{"events":200,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "cut", g.addresses(), 4, 100)
 	w.waitAcks(5000, 60*time.Second)
@@ -176,7 +176,7 @@ func TestS10ABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	g := startGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "16MiB"})
 	ctx := context.Background()
 	_, err := g.client().PutChannel(ctx, "burst", channelSpec("burst", fmt.Sprintf(`"dedup":{"window":%q},"retention":{"keep":"0s"}`, window),
-		fileEmitter("files", "out", `"compaction":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
+		fileEmitter("files", "out", `"batch":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	const normal = 20 // requests a second, of 20 events each
 	load := &steadyLoad{t: t, to: g.leader(), channel: "burst"}

@@ -71,7 +71,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	ctx := context.Background()
 	b.receiver.Script("it", destination.Step{Status: 410})
 	_, err := b.c.PutChannel(ctx, "orders", channelSpec("orders", `"types":["t"],"on_invalid":"poison"`, webhookEmitter("billing", b.web+"/hook/it",
-		`"dead_letter":{"max_retries":0},"compaction":{"events":4,"linger":"200ms"}`)), client.PutOptions{})
+		`"dead_letter":{"max_retries":0},"batch":{"events":4,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
 	var events []string

@@ -80,11 +80,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 	for first := 0; first < n; first += 1000 {
 		sendByID(t, c, "orders", batch("k", first, 1000))
 	}
-	eventually(t, 5*time.Minute, "the first attempts, and the feature level for jobs", func() error {
-		_, err := c.PreviewJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDelivered, Selector: apitype.Selector{Channel: "orders", Emitter: "w", Since: "0s"}})
-		if err != nil {
-			return err
-		}
+	eventually(t, 5*time.Minute, "the first attempts", func() error {
 		if l, err := c.Ledger(t.Context(), "orders"); err != nil || l.Emitters[0].Pending > 0 {
 			return fmt.Errorf("%+v, %v", l, err)
 		}

@@ -50,7 +50,7 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB"})
 	ctx, c := context.Background(), g.client()
-	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", "", fileEmitter("files", "out", `"compaction":{"events":50,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
+	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", "", fileEmitter("files", "out", `"batch":{"events":50,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	survivor := g.follower()
 	w := startWriters(t, "kept", g.addresses(), 4, 5)

@@ -29,7 +29,7 @@ func TestFlippedBitsAreRepairedOrRefused(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16})
 	c := g.client()
-	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", `"compaction":{"events":100,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
+	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", `"batch":{"events":100,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
 	sealedUnderLoad(t, g, w)

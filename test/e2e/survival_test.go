@@ -22,7 +22,7 @@ import (
 func TestLeaderKilledFiveTimes(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
-	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", `"compaction":{"events":100,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
+	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", `"batch":{"events":100,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
 	w.waitAcks(200, 10*time.Second)
@@ -279,7 +279,7 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c := g.client()
-	_, err := c.PutChannel(context.Background(), "files", channelSpec("files", "", fileEmitter("files", "out", `"start":"earliest","compaction":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
+	_, err := c.PutChannel(context.Background(), "files", channelSpec("files", "", fileEmitter("files", "out", `"start":"earliest","batch":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	// With small requests, a batch of a thousand events spans hundreds of entries.
 	w := startWriters(t, "files", g.addresses(), 8, 5)

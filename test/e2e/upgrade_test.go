@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"os"
@@ -15,59 +14,51 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
 )
 
-const (
-	// lastRelease is the commit of the last release. PENSTOCK_MIXED_WITH overrides it.
-	lastRelease      = "6cb4739"
-	lastReleaseLevel = 4
-
-	// oldRelease lacks some keys of a spec. PENSTOCK_ROLLING_FROM overrides it.
-	oldRelease      = "4c46765"
-	oldReleaseLevel = 2
-	// newKey and newValue are webhook settings above that feature level.
-	newKey   = `"url":"https://127.0.0.1:1/","tls":{"ca":"${env:PENSTOCK_SECRET_CA}"}`
-	newValue = `"url":"https://127.0.0.1:1/${env:PENSTOCK_SECRET_PATH}"`
-
-	// stoppedFrom is a commit from before nodes proved a shared key, so only its files are compatible.
-	// PENSTOCK_STOPPED_FROM overrides it.
-	stoppedFrom = "058ecf7"
-)
+// The test upgrades from the binary under test to one with the build tag nextlevel. That one knows one more feature
+// level, with one feature: this type of a channel.
+const nextLevelType = "next-level"
 
 // Every node leads a mixed cluster with each binary: on the way up, or on the way back while the level is held.
 func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	systems.Only(t)
-	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_ROLLING_FROM"), oldRelease))
-	old := u.opts.binary
+	old, next := binary, buildNextLevel(t)
+	u := startUpgrade(t)
 	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
 
-	u.restart(n1, binary)
+	u.restart(n1, next)
 	u.leadInTurnAtOldLevel()
-	u.restart(n2, binary)
+	u.useFeatures("mixed")
+	u.restart(n2, next)
 	u.leadInTurnAtOldLevel()
-	u.checkLeaderRefusesForOldNode(n3)
+	u.checkLeaderRejectsForOldNode(n3)
+	// A deletion must remove the same rows on both builds.
+	require.NoError(t, u.c.DeleteChannel(t.Context(), "mixed", client.PutOptions{Discard: true, Reason: "test"}))
 
 	t.Log("all nodes are upgraded, and one holds the level")
-	u.restart(n3, binary, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", oldReleaseLevel))
+	u.restart(n3, next, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", u.oldLevel))
 	u.leadInTurnAtOldLevel()
+	u.checkRejected(n3, "waiting for n3")
 
-	t.Log("one node goes back, with files that this build wrote")
+	t.Log("one node goes back, with files that the next release wrote")
 	u.snapshot(n1)
 	u.restart(n1, old)
-	u.restart(n3, binary)
+	u.restart(n3, next)
 	u.leadInTurnAtOldLevel()
 
 	t.Log("the level rises after the last upgrade")
-	u.restart(n1, binary)
+	u.restart(n1, next)
 	for _, p := range u.nodes {
-		eventually(t, time.Minute, p.id+" accepts the new key", func() error {
-			if status, answer := p.putWebhook(newKey); status >= 300 {
-				return fmt.Errorf("%d %s", status, answer)
+		eventually(t, time.Minute, p.id+" accepts the new feature", func() error {
+			if status, body := p.putNewFeature(); status >= 300 {
+				return fmt.Errorf("%d %s", status, body)
 			}
 			return nil
 		})
-		require.Greater(t, p.metric("penstock_fsm_feature_level"), float64(oldReleaseLevel))
+		require.EqualValues(t, u.oldLevel+1, p.metric("penstock_fsm_feature_level"))
 	}
 	u.checkOldNodeCannotJoin()
 
@@ -76,7 +67,7 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	n2.binary = old
 	n2.start()
 	require.Equal(t, 13, n2.exit(time.Minute))
-	n2.binary = binary
+	n2.binary = next
 	n2.start()
 	n2.waitReady(time.Minute)
 	u.checkNothingLost()
@@ -94,51 +85,48 @@ func (u *upgrade) snapshot(p *process) {
 	eventually(u.t, time.Minute, "a snapshot on "+p.id, func() error { return p.client().Snapshot(u.t.Context()) })
 }
 
-func (p *process) putWebhook(fields string) (status int, answer string) {
-	spec := channelSpec("new", "", `{"name":"e","kind":"webhook","webhook":{`+fields+`}}`)
+func (p *process) putNewFeature() (status int, body string) {
+	spec := channelSpec("new", `"type":"`+nextLevelType+`"`, `{"name":"e","kind":"stdout"}`)
 	return p.do(http.MethodPut, "/v1/channels/new", "application/json", spec)
 }
 
-// leadInTurnAtOldLevel checks that every node refuses the new key, whichever node leads.
+// leadInTurnAtOldLevel checks that every upgraded node rejects the new feature, whichever node leads.
 func (u *upgrade) leadInTurnAtOldLevel() {
 	for _, leader := range u.nodes {
 		u.makeLeader(leader)
 		u.load.waitAcks(100, time.Minute)
 		for _, p := range u.nodes {
+			require.EqualValues(u.t, u.oldLevel, p.metric("penstock_fsm_feature_level"))
 			if p.binary != binary {
-				u.checkRefused(p, newKey, "tls") // an unknown key for the old release
-				continue
+				u.checkRejected(p, nextLevelType+" needs feature level")
 			}
-			u.checkRefused(p, newKey, "webhook.tls needs feature level")
-			u.checkRefused(p, newValue, "webhook.url needs feature level")
-			require.EqualValues(u.t, oldReleaseLevel, p.metric("penstock_fsm_feature_level"))
 		}
 	}
 	u.checkSameHashes()
 }
 
-func (u *upgrade) checkRefused(p *process, fields, reason string) {
-	eventually(u.t, time.Minute, p.id+" refuses "+fields, func() error {
-		status, answer := p.putWebhook(fields)
+func (u *upgrade) checkRejected(p *process, reason string) {
+	eventually(u.t, time.Minute, p.id+" rejects the new feature", func() error {
+		status, body := p.putNewFeature()
 		if status >= 500 { // an election
-			return fmt.Errorf("%d %s", status, answer)
+			return fmt.Errorf("%d %s", status, body)
 		}
-		require.GreaterOrEqual(u.t, status, 400, answer)
-		require.Contains(u.t, answer, reason)
+		require.Equal(u.t, http.StatusConflict, status, body)
+		require.Contains(u.t, body, reason)
 		return nil
 	})
 }
 
-// checkLeaderRefusesForOldNode sends a value that the only old node does not recognize as new, and so forwards.
-func (u *upgrade) checkLeaderRefusesForOldNode(old *process) {
-	eventually(u.t, time.Minute, "the leader refuses the new value", func() error {
+// checkLeaderRejectsForOldNode sends the feature to the only old node, which does not recognize it as new, and so forwards it.
+func (u *upgrade) checkLeaderRejectsForOldNode(old *process) {
+	eventually(u.t, time.Minute, "the leader rejects the new feature", func() error {
 		u.makeLeader(u.nodes[0])
-		status, answer := old.putWebhook(newValue)
-		if strings.Contains(answer, "webhook.url needs feature level") {
+		status, body := old.putNewFeature()
+		if strings.Contains(body, nextLevelType+" needs feature level") {
 			return nil
 		}
 		old.do(http.MethodDelete, "/v1/channels/new", "", nil) // the old node may have won an election
-		return fmt.Errorf("%d %s", status, answer)
+		return fmt.Errorf("%d %s", status, body)
 	})
 }
 
@@ -164,35 +152,18 @@ func (u *upgrade) checkOldNodeCannotJoin() {
 	u.nodes = u.nodes[:3]
 }
 
-// One node stops cleanly and one is killed, so that this build opens both kinds of data directory.
-func TestUpgradeAfterStoppingAllNodesLosesNothing(t *testing.T) {
-	systems.Only(t)
-	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_STOPPED_FROM"), stoppedFrom))
-	require.Zero(t, u.nodes[0].term(time.Minute))
-	u.load.waitAcks(100, time.Minute)
-	u.nodes[1].kill()
-	u.nodes[2].term(time.Minute) // its drain may fail, because there is no majority any more
-	for _, p := range u.nodes {
-		p.binary = binary
-		p.start()
-	}
-	for _, p := range u.nodes {
-		p.waitReady(time.Minute)
-	}
-	u.load.waitAcks(300, time.Minute)
-	u.checkNothingLost()
-}
-
 // upgrade is a cluster with dead letters in the channel "orders", and steady load on the channel "load".
 type upgrade struct {
 	*buried
-	load *writers
+	load     *writers
+	oldLevel int // the feature level of the binary under test
 }
 
-// startOldCluster lets the build of a commit write dead letters, delivered files, snapshots and a log after them.
-func startOldCluster(t *testing.T, commit string) *upgrade {
+// startUpgrade lets the binary under test write dead letters, delivered files, snapshots and a log after them.
+func startUpgrade(t *testing.T) *upgrade {
 	t.Helper()
-	u := &upgrade{buried: buryIn(t, options{binary: buildCommit(t, commit)}, 10)}
+	u := &upgrade{buried: buryIn(t, options{binary: binary}, 10)}
+	u.oldLevel = int(u.nodes[0].metric("penstock_fsm_supported_feature_level"))
 	spec := channelSpec("load", "", fileEmitter("files", "out", ""))
 	_, err := u.c.PutChannel(t.Context(), "load", spec, client.PutOptions{})
 	require.NoError(t, err)
@@ -245,22 +216,56 @@ func (u *upgrade) checkNothingLost() {
 	t.Logf("%d events acknowledged, %d stored", len(acked), len(stored))
 }
 
-// buildCommit builds penstock from the git history, and skips the test if the clone lacks the commit.
-func buildCommit(t *testing.T, commit string) string {
+// buildNextLevel builds the stand-in for the next release.
+func buildNextLevel(t *testing.T) string {
 	t.Helper()
-	const root = "../.."
-	if err := exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
-		t.Skipf("commit %s is not in this clone (git fetch --unshallow): %v", commit, err)
-	}
-	dir := t.TempDir()
-	archive, built := filepath.Join(dir, "source.tar"), filepath.Join(dir, "penstock")
-	for _, step := range [][]string{
-		{"git", "-C", root, "archive", "-o", archive, commit},
-		{"tar", "-C", dir, "-xf", archive},
-		{"go", "-C", dir, "build", "-buildvcs=false", "-o", built, "./cmd/penstock"},
-	} {
-		out, err := exec.CommandContext(t.Context(), step[0], step[1:]...).CombinedOutput()
-		require.NoError(t, err, "%v: %s", step, out)
-	}
-	return built
+	path := filepath.Join(t.TempDir(), "penstock")
+	build := exec.CommandContext(t.Context(), "go", "build", "-tags", "nextlevel", "-o", path, "penstock/cmd/penstock")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	out, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return path
+}
+
+// useFeatures creates a channel, and leaves it with offsets, verdicts, a parked key, dead letters, a job and a paused
+// emitter.
+func (u *upgrade) useFeatures(channel string) {
+	t, ctx := u.t, u.t.Context()
+	u.receiver.Script(channel, destination.Step{Status: 410})
+	u.receiver.Script(channel+"-copies", destination.Step{})
+	spec := fmt.Appendf(nil, `{"name":%q,"semantics":"at-least-once","order":"key","on_missing_key":"unordered","emitters":[%s,%s]}`, channel,
+		webhookEmitter("failing", u.web+"/hook/"+channel, `"filter":"data.n % 2 == 0","dead_letter":{"max_retries":0}`),
+		webhookEmitter("copies", u.web+"/hook/"+channel+"-copies", `"rate":"1000/s"`))
+	_, err := u.c.PutChannel(ctx, channel, spec, client.PutOptions{})
+	require.NoError(t, err)
+	sendByID(t, u.c, channel, batch("unordered", 0, 10))
+	keyed := `[{"specversion":"1.0","id":"k","source":"/s","type":"t","subject":"key","data":{"n":0}}]`
+	_, err = u.c.Send(ctx, channel, []byte(keyed), batchType, client.SendOptions{Source: "file", Offset: &apitype.SourceOffset{Position: 7}})
+	require.NoError(t, err)
+
+	dead := u.awaitLetters(channel, "dead", 5)
+	u.awaitLetters(channel, "parked", 1)
+	_, err = u.c.Discard(ctx, apitype.ActRequest{IDs: []string{dead[0].ID}, Reason: "test"})
+	require.NoError(t, err)
+	job, err := u.c.StartJob(ctx, apitype.JobRequest{Kind: apitype.JobDeadLetters, To: "copies", Selector: apitype.Selector{Channel: channel, Emitter: "failing"}})
+	require.NoError(t, err)
+	eventually(t, time.Minute, "the job has copied the dead letters", func() error {
+		if job, err := u.c.Job(ctx, job.ID); err != nil || job.Delivered != 4 {
+			return fmt.Errorf("%+v, %v", job, err)
+		}
+		return nil
+	})
+	require.NoError(t, u.c.PauseEmitter(ctx, channel, "failing", true, "test"))
+}
+
+func (u *upgrade) awaitLetters(channel, state string, want int) (letters []apitype.DeadLetter) {
+	u.t.Helper()
+	eventually(u.t, time.Minute, fmt.Sprint(want, " letters in the state ", state), func() (err error) {
+		letters, err = u.c.DeadLetters(u.t.Context(), client.DeadLetterFilter{Selector: apitype.Selector{Channel: channel, State: state}})
+		if err == nil && len(letters) != want {
+			err = fmt.Errorf("there are %d", len(letters))
+		}
+		return err
+	})
+	return letters
 }

@@ -86,15 +86,15 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 	}
 	require.Equal(t, map[string][]string{
 		"":                      {"unlisted"},
-		"producer":              {"batch"},
+		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
-		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "removed-nodes", "source-gap", "cluster.log-read", "cluster.snapshot-read", "node.report"},
-		"operator admin":        {"purge"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "cluster.log-read", "cluster.snapshot-read", "node.report"},
+		"operator admin":        {"dedup-bound", "purge"},
 		"admin node":            {"assign", "handover"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
-		"operator admin node":   {"audit-intent", "dedup-bound"},
+		"operator admin node":   {"audit-intent"},
 
 		"viewer operator admin node":                  {"dlq.attempts", "emitter.inspect"},
 		"operator admin node outsider outsider+admin": {"audit-outcome"},

@@ -45,7 +45,7 @@ var commands = map[command.Kind]policy{
 	command.KindReplayRelease: {roles: operator, nodes: true},
 	command.KindDiscard:       {roles: operator, nodes: true},
 
-	command.KindDedupBound:  {roles: staff, nodes: true}, // the leader sets the first bound
+	command.KindDedupBound:  {roles: staff},
 	command.KindAuditIntent: {roles: staff, nodes: true},
 	// A node that was asked to remove itself records the result when it is no longer a member.
 	command.KindAuditOutcome: {roles: staff, nodes: true, leaving: true},

@@ -167,7 +167,6 @@ func TestAPauseOfEitherEmitterStopsAReplayBetweenThem(t *testing.T) {
 
 func TestAStuckBatchIsNotSentByADryRunOrToAnotherEmitter(t *testing.T) {
 	w := testbed.New(t)
-	w.Commit(command.Feature{Level: fsm.LevelWaits})
 	w.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderTotal, Emitters: []spec.Emitter{{Name: "e", Kind: spec.KindStdout}}})
 	e, head := w.Own(w.Emitter("c", "e"), "n1"), event.Position{Index: w.Send("c", "a").Index}
 	w.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Failed, Attempts: 1, At: 1, Wait: command.Wait{Head: head}})

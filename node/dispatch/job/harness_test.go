@@ -52,10 +52,6 @@ type taken struct {
 }
 
 func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
-	atLevel(t, fsm.FeatureLevel, order, batch, test)
-}
-
-func atLevel(t *testing.T, level uint64, order spec.Order, batch int, test func(*testing.T, *harness)) {
 	bed := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
@@ -64,7 +60,6 @@ func atLevel(t *testing.T, level uint64, order spec.Order, batch int, test func(
 		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
 			{Name: "e", Kind: spec.KindStdout, Batch: spec.Batch{Events: batch, Linger: spec.Duration(time.Second)}},
 		}}
-		h.Commit(command.Feature{Level: level})
 		h.Put(h.channel)
 		h.Own(h.Emitter("c", "e"), "n1")
 		test(t, h)

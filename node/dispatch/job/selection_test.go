@@ -38,18 +38,6 @@ func TestSec02AJobDecidesPoisonWithThePresentFilter(t *testing.T) {
 	})
 }
 
-func TestSec02AJobLeavesUnselectedPoisonOpenAtLevel4(t *testing.T) {
-	atLevel(t, 4, spec.OrderNone, 1, func(t *testing.T, h *harness) {
-		h.neverSent(2)
-		oddButThree(&h.channel.Emitters[0])
-		h.Put(h.channel)
-		h.start(command.JobStart{Force: true}, "e")
-		h.finish(1, 1, 0, 0)
-		require.Equal(t, []uint64{1}, h.seqs())
-		require.Equal(t, 1, h.openLetters())
-	})
-}
-
 func TestSec02AJobCopiesOnlyWhatTheOtherEmitterSelects(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 3, func(t *testing.T, h *harness) {
 		h.finished(6, delivery.Dead, 400)

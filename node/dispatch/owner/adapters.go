@@ -63,13 +63,10 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 	for i, o := range outcomes {
 		cmd.Outcomes[i] = command.Outcome{
 			First: o.First, Last: o.Last, Kind: o.Kind, Attempts: o.Attempts, At: o.At.UnixNano(),
-			Class: o.Class, Status: uint16(o.Status), Reason: o.Reason, Positions: o.Positions,
+			Class: o.Class, Status: uint16(o.Status), Reason: o.Reason, Positions: o.Positions, Fingerprint: o.Fingerprint,
 		}
-		if o.Kind == delivery.Failed && p.deps.Machine.Feature() >= fsm.LevelWaits {
+		if o.Kind == delivery.Failed {
 			cmd.Outcomes[i].Wait = command.Wait{RetryAfter: int64(o.RetryAfter), Head: o.Head, Parked: o.Parked}
-		}
-		if o.Fingerprint != 0 && p.deps.Machine.Feature() >= fsm.LevelGroups {
-			cmd.Outcomes[i].Fingerprint = o.Fingerprint
 		}
 		if len(o.Positions) > 0 {
 			if n, err := hex.Decode(cmd.Outcomes[i].Batch[:], []byte(o.BatchID)); err != nil || n != 16 {

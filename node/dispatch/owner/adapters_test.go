@@ -22,7 +22,6 @@ import (
 
 func TestTheNextOwnerLearnsAllThatWasReportedOfABatch(t *testing.T) {
 	b := testbed.New(t)
-	b.Commit(command.Feature{Level: fsm.LevelWaits})
 	c := orders(stdout("out"))
 	c.Order, c.OnKeyFailure = spec.OrderTotal, "park"
 	b.Put(c)
@@ -100,7 +99,6 @@ func TestAnEventThatIsResolvedDuringTheReadLeavesTheRestOfItsBatchPending(t *tes
 
 func TestExactlyTheEventsWhoseFilterFailedBecomePoison(t *testing.T) {
 	b, out := testbed.New(t), cutting(4)
-	b.Commit(command.Feature{Level: fsm.LevelSelection})
 	out.Filter = "true"
 	b.Put(orders(out))
 	e, s := owned(b), sourceOf(b, 1<<20)
@@ -122,7 +120,7 @@ func TestAnEmitterRunsWithThePromisesOfItsChannel(t *testing.T) {
 	b.Put(c)
 	e := owned(b)
 	cfg := runConfig(e, depsOf(b))
-	require.Equal(t, []any{c.Semantics, c.Order, "skip", e.Spec, e.EmitterRef, e.Epoch, "n1", b.Machine.Window()},
+	require.Equal(t, []any{c.Semantics, c.Order, "skip", e.Spec, e.EmitterRef, e.Epoch, "n1", uint64(fsm.Window)},
 		[]any{cfg.Semantics, cfg.Order, cfg.OnKeyFailure, cfg.Emitter, cfg.EmitterRef, cfg.Epoch, cfg.Node, cfg.Window()})
 	b.Send("orders", "a", "b", "c")
 	b.Report(e, delivered(1, 1), delivered(3, 3))

@@ -19,7 +19,7 @@ const maxQueuedBytes = 8 << 20
 func (s *source) markForQueues(deliveries []emit.Delivery) {
 	for i := range deliveries {
 		switch d, to := &deliveries[i], deliveries[i].Event.Addressee(); {
-		case to != "" && to != s.emitter.Name && s.machine.Feature() >= fsm.LevelQueues:
+		case to != "" && to != s.emitter.Name:
 			d.Foreign, d.Reason = true, "it is addressed to the emitter "+to
 		case s.emitter.Queue != nil && len(d.Event.Data) > maxQueuedBytes && !d.Poison:
 			d.Poison, d.Reason = true, fmt.Sprintf("the data has %d bytes, but a queue carries at most %d", len(d.Event.Data), maxQueuedBytes)

@@ -296,30 +296,6 @@ func (s refusingFirst) Deliver(_ context.Context, b *emit.Batch) emit.Result {
 
 func (refusingFirst) Close() error { return nil }
 
-// One event fails, and the deliveries after it fill the state machine's window. The emitter's next run finds the failed
-// event and the events beyond the window.
-func TestEmitterAtAFullWindowResumesInItsNextRun(t *testing.T) {
-	bubble(t, func(t *testing.T, b *testbed.Bed) {
-		const entries = 8
-		for range entries {
-			b.Send("orders", make([]string, fsm.Window/entries)...)
-		}
-		b.Send("orders", make([]string, 10)...)
-		require.Equal(t, command.OK, b.Report(owned(b), delivered(2, fsm.Window)))
-		runners := New(depsOf(b))
-		runners.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) {
-			return refusingFirst{until: time.Now().Add(time.Minute)}, nil
-		}
-		ctx, cancel := context.WithCancel(context.Background())
-		done := make(chan struct{})
-		go func() { defer close(done); runners.Run(ctx) }()
-		time.Sleep(10 * time.Minute)
-		cancel()
-		<-done
-		require.Zero(t, b.Emitter("orders", "out").Pending)
-	})
-}
-
 // Right after its start a node has an old state, and would resend delivered events.
 func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {

@@ -18,7 +18,6 @@ import (
 
 // failFirstFor runs the bed's emitter until the test ends. Its destination fails the first event for d.
 func failFirstFor(t *testing.T, b *testbed.Bed, d time.Duration) {
-	b.Commit(command.Feature{Level: fsm.LevelWaits})
 	sink, runners := refusingFirst{until: time.Now().Add(d)}, New(depsOf(b))
 	runners.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return sink, nil }
 	ctx, cancel := context.WithCancel(context.Background())
@@ -53,12 +52,13 @@ func TestR24APauseCostsNoBudget(t *testing.T) {
 	})
 }
 
-func TestAFailingEventDoesNotStopItsEmitterAtTheOldWindow(t *testing.T) {
+func TestAFailingEventDoesNotStopItsEmitterFarAhead(t *testing.T) {
+	const ahead = 1 << 16
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		for range 8 {
-			b.Send("orders", make([]string, fsm.Window/8+1)...)
+			b.Send("orders", make([]string, ahead/8+1)...)
 		}
-		require.Equal(t, command.OK, b.Report(owned(b), delivered(2, fsm.Window)))
+		require.Equal(t, command.OK, b.Report(owned(b), delivered(2, ahead)))
 		failFirstFor(t, b, time.Hour)
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 1, b.Emitter("orders", "out").Pending)

@@ -67,7 +67,6 @@ func (t *tally) finished() bool {
 type turn struct {
 	*Router
 	began   time.Time
-	level   uint64
 	tallies []*tally
 }
 
@@ -78,7 +77,7 @@ func (r *Router) decide(ctx context.Context, filters []*emitterFilter) (verdicts
 		return nil, err
 	}
 	defer r.deps.Workers.slots.Leave(channel)
-	t := turn{Router: r, began: time.Now(), level: r.deps.Machine.Feature()}
+	t := turn{Router: r, began: time.Now()}
 	slices.SortStableFunc(filters, func(a, b *emitterFilter) int { return a.served.Compare(b.served) })
 	done := map[uint64]bool{}
 	for _, f := range filters {
@@ -136,7 +135,7 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 func (t *turn) decideEvent(x *tally, in *filter.Input, addressee string, invalid bool) {
 	f, v := x.filter, &x.verdicts
 	v.Last, f.served = v.Last+1, t.began
-	if addressee != "" && t.level >= fsm.LevelQueues {
+	if addressee != "" {
 		if addressee == f.Emitter {
 			v.Selected = append(v.Selected, v.Last)
 		}
@@ -148,15 +147,12 @@ func (t *turn) decideEvent(x *tally, in *filter.Input, addressee string, invalid
 	}
 	result := t.deps.Workers.evaluate(f.Channel, &f.selector, in)
 	x.cost += result.Cost
-	if result.Verdict == filter.Failed {
-		f.noteFailure(result.Reason)
-	}
-	// Below this level, an older owner would replay the poison without asking the filter.
-	poisons := t.level >= fsm.LevelSelection || result.Cost == filter.MaxCost || f.selector.err != nil
-	switch {
-	case result.Verdict == filter.Match:
+	switch result.Verdict {
+	case filter.Match:
 		v.Selected = append(v.Selected, v.Last)
-	case result.Verdict == filter.Failed && poisons:
-		v.Selected, v.Failed = append(v.Selected, v.Last), append(v.Failed, v.Last)
+	case filter.Failed:
+		f.noteFailure(result.Reason)
+		v.Selected = append(v.Selected, v.Last)
+		v.Failed = append(v.Failed, v.Last)
 	}
 }

@@ -46,8 +46,6 @@ func (g *Gate) Letter(ctx context.Context, d *fsm.DeadLetter, e event.Event, inv
 		return emit.Choice{Rejection: delivery.FilterFailed + result.Reason + overrideHint}, nil
 	case !own:
 		return emit.Choice{Rejection: "the receiving emitter does not select the event" + overrideHint}, nil
-	case g.machine.Feature() < fsm.LevelSelection:
-		return emit.Choice{Rejection: "the emitter does not select the event, and closing it as filtered needs feature level 5" + overrideHint}, nil
 	}
 	return emit.Choice{Filtered: true}, nil
 }
@@ -93,9 +91,6 @@ func (g *Gate) decide(ctx context.Context, e event.Event, own bool) (filter.Resu
 // Reason returns the reason for the poison of an event whose verdict was a failure. The log has only the verdict, so
 // this evaluates the event again. Its errors are those of Letter.
 func (g *Gate) Reason(ctx context.Context, e event.Event) (string, error) {
-	if g.machine.Feature() < fsm.LevelSelection { // older owners know no other text
-		return delivery.ReasonNeverSent, nil
-	}
 	result, err := g.decide(ctx, e, true)
 	if result.Verdict != filter.Failed {
 		result.Reason = "it has been changed since; a replay decides again"

@@ -15,9 +15,8 @@ import (
 )
 
 // gateOf returns the gate of an emitter with this selection.
-func gateOf(t *testing.T, level uint64, s spec.Selection) (*Gate, *testbed.Bed) {
+func gateOf(t *testing.T, s spec.Selection) (*Gate, *testbed.Bed) {
 	b := testbed.New(t)
-	b.Commit(command.Feature{Level: level})
 	setFilters(b, "")
 	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
 		{Name: "e0", Kind: spec.KindStdout, Types: s.Types, Filter: s.Filter, Draining: s.Draining},
@@ -30,18 +29,16 @@ const failing = `1 / (size(event.id) - 1) > 0` // for an id of one letter
 func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 	const sent, closed, refused = "sent", "closed", "refused"
 	for _, c := range []struct {
-		level           uint64
 		selection       spec.Selection
 		unsent, foreign string
 	}{
-		{5, spec.Selection{}, sent, sent},
-		{5, spec.Selection{Filter: "false"}, closed, refused},
-		{5, spec.Selection{Types: []string{"other"}}, closed, refused},
-		{4, spec.Selection{Filter: "false"}, refused, refused},
-		{5, spec.Selection{Filter: failing}, refused, refused},
-		{5, spec.Selection{Draining: true}, sent, refused},
+		{spec.Selection{}, sent, sent},
+		{spec.Selection{Filter: "false"}, closed, refused},
+		{spec.Selection{Types: []string{"other"}}, closed, refused},
+		{spec.Selection{Filter: failing}, refused, refused},
+		{spec.Selection{Draining: true}, sent, refused},
 	} {
-		g, _ := gateOf(t, c.level, c.selection)
+		g, _ := gateOf(t, c.selection)
 		decide := func(d fsm.DeadLetter, invalid bool) string {
 			choice, err := g.Letter(t.Context(), &d, testbed.Event("a"), invalid)
 			require.NoError(t, err)
@@ -67,7 +64,7 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 func TestAGateLetsAJobsEventThroughOnlyIfBothSelectionsMatch(t *testing.T) {
 	selections := []spec.Selection{{}, {Filter: "true"}, {Filter: "false"}, {Types: []string{"other"}}, {Filter: failing}}
 	for i, now := range selections {
-		g, b := gateOf(t, fsm.LevelSelection, now)
+		g, b := gateOf(t, now)
 		for k, before := range selections {
 			result, err := g.Event(t.Context(), &fsm.Job{Channel: "c", Types: before.Types, Filter: before.Filter}, testbed.Event("a"))
 			require.NoError(t, err)
@@ -81,7 +78,7 @@ func TestAGateLetsAJobsEventThroughOnlyIfBothSelectionsMatch(t *testing.T) {
 }
 
 func TestADrainingEmitterTakesNoInvalidEvent(t *testing.T) {
-	_, b := gateOf(t, fsm.LevelSelection, spec.Selection{Draining: true})
+	_, b := gateOf(t, spec.Selection{Draining: true})
 	e := b.Own(b.Emitter("c", "e0"), "n1")
 	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion},
 		event.HashKey{1}, []event.Event{testbed.Event("a")}, []bool{true})

@@ -24,7 +24,6 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // routerWith creates the channel c, with the emitters e0, e1 and so on.
 func routerWith(t *testing.T, filters ...string) (*Router, *testbed.Bed) {
 	b := testbed.New(t)
-	b.Commit(command.Feature{Level: 4})
 	setFilters(b, filters...)
 	for _, e := range b.Machine.Emitters() {
 		b.Own(e, "n1")
@@ -115,14 +114,12 @@ func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
 }
 
-func TestQ27AFailureMakesPoisonFromLevel5(t *testing.T) {
+func TestQ27AFailureMakesPoison(t *testing.T) {
 	r, b := routerWith(t, `data.id > 1`, `data.absent > 1`)
-	b.Send("c", "at level 4")
+	b.Send("c", "not a number")
 	runRound(t, r)
-	b.Commit(command.Feature{Level: fsm.LevelSelection})
-	b.Send("c", "at level 5")
-	runRound(t, r)
-	filtered, failed := b.Machine.Excluded(b.Emitter("c", "e0").EmitterRef, fsm.Batch{First: 1, Last: 2})
-	require.Equal(t, [][]uint64{{1}, {2}}, [][]uint64{filtered, failed})
-	require.EqualValues(t, 2, b.Emitter("c", "e1").Filtered)
+	filtered, failed := b.Machine.Excluded(b.Emitter("c", "e0").EmitterRef, fsm.Batch{First: 1, Last: 1})
+	require.Empty(t, filtered)
+	require.Equal(t, []uint64{1}, failed)
+	require.EqualValues(t, 1, b.Emitter("c", "e1").Filtered)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/filter"
 	"penstock/internal/spec"
@@ -37,7 +36,6 @@ type running struct {
 func whileRunning(t *testing.T, test func(*testing.T, *running)) {
 	synctest.Test(t, func(t *testing.T) {
 		x := &running{Bed: testbed.New(t)}
-		x.Commit(command.Feature{Level: fsm.FeatureLevel})
 		r := routerOn(x.Bed)
 		x.workers = r.deps.Workers
 		x.workers.match = func(f *filter.Filter, in *filter.Input) filter.Result {

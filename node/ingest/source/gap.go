@@ -12,7 +12,7 @@ import (
 	"penstock/plugin"
 )
 
-// gapPause is the wait before a gap is proposed again. Below feature level 5 that can go on for long.
+// gapPause is the wait before a gap is proposed again.
 const gapPause = time.Second
 
 // readToGap runs the source until ctx ends. At a gap it starts no more processes, because the next one might not

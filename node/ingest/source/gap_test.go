@@ -25,7 +25,6 @@ func TestX12ASourceStaysAtAGapUntilAnOperatorDecides(t *testing.T) {
 	for _, step := range []string{"open", "read"} {
 		for _, skip := range []bool{false, true} {
 			withRig(t, func(r *rig) {
-				r.Commit(command.Feature{Level: 5})
 				r.at(step, 1, gap)
 				require.NotContains(r.t, r.run(time.Minute)[0].Error, "WAL", "only consumers read a plugin's words")
 
@@ -64,7 +63,6 @@ func TestX12ASourceStaysAtAGapThatTheClusterCannotRecord(t *testing.T) {
 
 func TestAGapSurvivesAFailedAck(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.Commit(command.Feature{Level: 5})
 		var reads, acks atomic.Int64
 		r.fault = func(step string) error {
 			if step == "read" && reads.Add(1) == 2 {
@@ -88,7 +86,6 @@ func (r *rig) repoint() {
 
 func TestASkipEndsWithItsSpec(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.Commit(command.Feature{Level: 5})
 		r.at("open", 1, gap)
 		r.run(time.Minute)
 		r.Commit(command.GapDecision{Source: r.info().Index, Revision: r.info().Revision, Skip: true})
@@ -103,7 +100,6 @@ func TestASkipEndsWithItsSpec(t *testing.T) {
 
 func TestAGapSurvivesAChangedSpec(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.Commit(command.Feature{Level: 5})
 		r.at("open", 1, func() error { r.repoint(); return gap() })
 		r.run(time.Minute)
 		require.True(r.t, r.info().Gap.Open)
@@ -113,7 +109,6 @@ func TestAGapSurvivesAChangedSpec(t *testing.T) {
 func TestAGapIsRecordedAfterAnOutageAndWhileItsSourceStops(t *testing.T) {
 	for _, stop := range []time.Duration{time.Minute, time.Second / 4} {
 		withRig(t, func(r *rig) {
-			r.Commit(command.Feature{Level: 5})
 			var proposals atomic.Int64
 			r.BeforePropose = func(ctx context.Context, _ []byte) error {
 				if time.Sleep(time.Second / 2); stop == time.Minute && proposals.Add(1) < 3 {
@@ -131,7 +126,6 @@ func TestAGapIsRecordedAfterAnOutageAndWhileItsSourceStops(t *testing.T) {
 
 func TestAGapWithALongTextIsRecorded(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.Commit(command.Feature{Level: 5})
 		r.at("open", 1, func() error {
 			return foreign.Stored(bytes.Repeat([]byte("x"), command.MaxGapBytes+1)).Quote(plugin.Gap(broken()))
 		})

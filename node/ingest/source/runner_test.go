@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/plugin/pluginv1"
 )
@@ -65,7 +64,6 @@ func (r *rig) runsFor() time.Duration {
 
 func TestASourceProposesItsGapOnceAndThenWaitsUntilItIsStopped(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.Commit(command.Feature{Level: 5})
 		r.at("open", 1, gap)
 		require.Equal(r.t, time.Minute, r.runsFor())
 		require.Equal(r.t, 1, r.calls["propose"])

@@ -48,7 +48,6 @@ func withRig(t *testing.T, test func(*rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{Bed: testbed.New(t), t: t, expired: make(chan struct{}), calls: map[string]int{}}
 		r.fault = func(string) error { return nil }
-		r.Commit(command.Feature{Level: 4})
 		r.put("in")
 		r.move("n1")
 		r.service = New(Deps{

@@ -218,7 +218,7 @@ func TestEveryNodeTellsTheStateOfASource(t *testing.T) {
 		r.at("call", 1, broken)
 		require.Equal(r.t, stateUnknown, state())
 
-		r.Commit(command.Feature{Level: 5}, command.SourceGap{Source: r.info().Index, Epoch: r.info().Epoch, Revision: r.info().Revision})
+		r.Commit(command.SourceGap{Source: r.info().Index, Epoch: r.info().Epoch, Revision: r.info().Revision})
 		require.Equal(r.t, stateFailing, state())
 		r.Commit(command.EmitterPause{EmitterRef: r.info().Ref, Paused: true})
 		require.Equal(r.t, statePaused, state())

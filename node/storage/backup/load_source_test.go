@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/backup/archive"
@@ -13,7 +12,6 @@ import (
 
 func TestRestorePausesSourcesAndCleansNothingUp(t *testing.T) {
 	b := testbed.New(t)
-	b.Commit(command.Feature{Level: 4})
 	for _, name := range []string{"removed", "in"} {
 		b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{{Name: name, Plugin: spec.Plugin{Name: "p"}}}})
 	}

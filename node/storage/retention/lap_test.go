@@ -30,19 +30,16 @@ func TestSec03ABacklogLeavesALapItsSegments(t *testing.T) {
 
 // The copies of one step need room, so it must not take 64 large events at once.
 func TestSec03AStepThroughLargeEventsIsShort(t *testing.T) {
-	for level, want := range map[uint64]uint64{4: 20, 5: 4} {
-		b := testbed.New(t)
-		b.Commit(command.Feature{Level: level})
-		b.Put(channel("evil", time.Hour, 1))
-		large := testbed.Event("")
-		large.Data, large.DataKind = make([]byte, 256<<10), event.DataBinary
-		for range 20 {
-			b.Commit(b.RequestOf("evil", large))
-		}
-		step := b.Machine.NeededBelow(b.Machine.Floor()+2, carryList)
-		require.Len(t, step, 1)
-		require.Equal(t, want, step[0].Last, "level %d", level)
+	b := testbed.New(t)
+	b.Put(channel("evil", time.Hour, 1))
+	large := testbed.Event("")
+	large.Data, large.DataKind = make([]byte, 256<<10), event.DataBinary
+	for range 20 {
+		b.Commit(b.RequestOf("evil", large))
 	}
+	step := b.Machine.NeededBelow(b.Machine.Floor()+2, carryList)
+	require.Len(t, step, 1)
+	require.EqualValues(t, 4, step[0].Last)
 }
 
 // A channel that wrote during a lap may be refused at its end. Then the log does not grow.

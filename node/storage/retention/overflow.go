@@ -47,15 +47,9 @@ func (k *LogKeeper) dropOldest(ctx context.Context, stats wal.Stats) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
 	defer cancel()
 	err := k.dropFirst(ctx, "the log is full", losers)
-	if k.Machine.Feature() < levelMaxOpen {
-		return err
-	}
 	tooMany := nearShare(each, func(h fsm.Holding) share.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })
 	return errors.Join(err, k.dropFirst(ctx, "dead_letter.max_open reached", tooMany))
 }
-
-// levelMaxOpen is the feature level from which dead_letter.max_open discards. Until then the upgrade can be undone.
-const levelMaxOpen = 5
 
 // dropFirst discards the oldest dead letters of the first channel that has any to give.
 func (k *LogKeeper) dropFirst(ctx context.Context, cause string, losers []fsm.Holding) error {

@@ -34,7 +34,6 @@ func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 func wantingOnePercent(b *testbed.Bed, request int) fsm.ChannelInfo {
 	c := channel("picky", 1, request)
 	c.Emitters[0].Types = []string{"rare"}
-	b.Commit(command.Feature{Level: 4})
 	b.Put(c)
 	e := b.Own(b.Emitter("picky", "out"), "n1")
 	v := command.VerdictRange{EmitterRef: e.EmitterRef, Epoch: e.Epoch, First: 1, Last: 2000}
@@ -78,7 +77,7 @@ func TestForecastDividesTheFreeSpaceByTheRateOfSelectedEvents(t *testing.T) {
 		f.measure()
 		seconds, _ := f.Backlogs(c)["out"].SecondsLeft()
 		require.InEpsilon(t, 300_000/(float64(c.Bytes)/100/10)-10, seconds, 0.001)
-		require.Equal(t, Usage{Bytes: 21_000, Limit: 261_000 / 4 * 3, PerSecond: 2400}, f.Log())
+		require.Equal(t, Usage{Bytes: 21_000, Limit: 261_000 / 4 * 3, PerSecond: 2300}, f.Log())
 		for range 2 {
 			time.Sleep(rateWindow)
 			f.measure()

@@ -149,11 +149,8 @@ func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 
 func TestSec03DropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
 	for cause, limit := range map[string]func(*LogKeeper, *bedLog){
-		"the log is full": func(_ *LogKeeper, l *bedLog) { l.stats.MaxBytes = l.stats.RetainedBytes / 3 * 4 },
-		"dead_letter.max_open reached": func(k *LogKeeper, _ *bedLog) {
-			k.MaxOpen = 1000
-			_, _ = k.Cluster.Propose(context.Background(), command.Encode(command.Feature{Level: levelMaxOpen}))
-		},
+		"the log is full":              func(_ *LogKeeper, l *bedLog) { l.stats.MaxBytes = l.stats.RetainedBytes / 3 * 4 },
+		"dead_letter.max_open reached": func(k *LogKeeper, _ *bedLog) { k.MaxOpen = 1000 },
 	} {
 		b := testbed.New(t)
 		b.Put(channel("honest", 1, 1))
