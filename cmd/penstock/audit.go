@@ -24,7 +24,7 @@ func (a *app) auditCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"records": each(records, recordJSONOf)}, fitted(a.output, func(w io.Writer) {
+			return a.print(map[string]any{"records": records}, fitted(a.output, func(w io.Writer) {
 				row(w, "SEQ", "AT", "ACTOR", "ACTION", "IDS", "RESULT", "DETAIL", "REASON", "REQUEST")
 				for _, r := range records {
 					result := r.Result

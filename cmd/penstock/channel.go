@@ -111,7 +111,7 @@ func (a *app) applyChannels(ctx context.Context, channels []spec.Channel, o clie
 	if failed != nil && len(applied) == 0 {
 		return failed
 	}
-	err = a.print(map[string]any{"channels": each(applied, appliedJSONOf)}, func(w io.Writer) {
+	err = a.print(map[string]any{"channels": applied}, func(w io.Writer) {
 		row(w, "CHANNEL", "SEMANTICS", "VERSION", "RESULT")
 		for _, c := range applied {
 			row(w, c.Name, c.Semantics, c.Version, resultOf(c))
@@ -156,7 +156,7 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 		printWarnings(a, one.Name, one.Warnings)
 		would = append(would, one)
 	}
-	err = a.print(map[string]any{"channels": each(would, previewJSONOf)}, func(w io.Writer) {
+	err = a.print(map[string]any{"channels": would}, func(w io.Writer) {
 		for _, c := range would {
 			switch {
 			case !c.Changed:
@@ -209,7 +209,7 @@ func (a *app) channelList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"channels": each(channels, channelJSONOf)}, func(w io.Writer) {
+			return a.print(map[string]any{"channels": channels}, func(w io.Writer) {
 				row(w, "CHANNEL", "SEMANTICS", "ORDER", "VERSION", "ACCEPTED", "EMITTERS")
 				for _, ch := range channels {
 					s, err := spec.ParseJSON(ch.Spec)
@@ -244,7 +244,7 @@ unless the URL of that emitter changes.`,
 			if a.output == "yaml" {
 				return writeChannelFile(a.stdout, ch.Spec)
 			}
-			shown := channelJSONOf(ch)
+			shown := channelWithSources{Channel: ch}
 			if spec.HasKey(ch.Spec, "sources") {
 				if shown.Sources, err = c.Sources(cmd.Context(), ch.Name); err != nil {
 					return err
@@ -301,4 +301,10 @@ func (a *app) channelDelete() *cobra.Command {
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop its pending and dead deliveries")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
 	return c
+}
+
+// channelWithSources is the output of "channel show", which joins two responses.
+type channelWithSources struct {
+	apitype.Channel
+	Sources []apitype.Source `json:"sources,omitempty"`
 }

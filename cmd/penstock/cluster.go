@@ -30,7 +30,7 @@ func (a *app) clusterStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(clusterJSONOf(s), func(w io.Writer) {
+			return a.print(s, func(w io.Writer) {
 				row(w, "cluster:", s.Cluster+" "+s.ClusterID)
 				row(w, "node:", s.NodeID+" ("+s.State+")")
 				if s.WaitingFor != "" {
@@ -77,7 +77,7 @@ func (a *app) clusterMembers() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"members": each(s.Members, memberJSONOf)}, membersTable(a.output, s.Members))
+			return a.print(map[string]any{"members": s.Members}, membersTable(a.output, s.Members))
 		},
 	}
 }

@@ -71,7 +71,7 @@ func checkConnectors(ctx context.Context, a *app, specs map[string][]byte) error
 			}
 		}
 	}
-	return errors.Join(failed, a.print(map[string]any{"checks": each(checks, checkJSONOf)}, func(w io.Writer) { printChecks(w, checks) }))
+	return errors.Join(failed, a.print(map[string]any{"checks": checks}, func(w io.Writer) { printChecks(w, checks) }))
 }
 
 func printChecks(w io.Writer, checks []apitype.ConnectorCheck) {

@@ -35,13 +35,13 @@ dead letters; with --output json they are in the field parked. A file or a pipe 
 
 func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLetterFilter) error {
 	letters, cut, err := firstLetters(ctx, c, f)
-	out := map[string]any{"dead_letters": each(letters, letterJSONOf)}
+	out := map[string]any{"dead_letters": letters}
 	if err == nil && f.State == "" {
 		var parked []apitype.DeadLetter
 		var more bool
 		f.State = stateParked
 		parked, more, err = firstLetters(ctx, c, f)
-		out["parked"], letters, cut = each(parked, letterJSONOf), slices.Concat(letters, parked), cut || more
+		out["parked"], letters, cut = parked, slices.Concat(letters, parked), cut || more
 	}
 	if err == nil && len(letters) == 0 {
 		err = checkNames(ctx, c, f.Selector)

@@ -126,7 +126,7 @@ func (a *app) explainCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(explainedJSONOf(x), func(w io.Writer) {
+			return a.print(x, func(w io.Writer) {
 				for i, e := range x.Events {
 					if i > 0 {
 						row(w)

@@ -118,3 +118,12 @@ func failureText(class string, status int, reason string) string {
 	}
 	return reason + " (" + class + ")"
 }
+
+// each converts a list.
+func each[A, B any](list []A, convert func(A) B) []B {
+	out := make([]B, len(list))
+	for i := range list {
+		out[i] = convert(list[i])
+	}
+	return out
+}

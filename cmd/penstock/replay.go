@@ -215,9 +215,8 @@ func (s *jobStarter) preview(ctx context.Context, c *client.Client, req apitype.
 	if err != nil {
 		return replayed{verdict: err}
 	}
-	value := jobPreviewJSONOf(p)
-	return replayed{value: value, warnings: p.Warnings, print: func() error {
-		return s.print(value, func(w io.Writer) {
+	return replayed{value: p, warnings: p.Warnings, print: func() error {
+		return s.print(p, func(w io.Writer) {
 			row(w, "WOULD SEND", "BATCHES", "SKIPPED", "GONE")
 			row(w, p.Selected, p.Batches, p.Skipped, p.Gone)
 		})

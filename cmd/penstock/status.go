@@ -63,6 +63,9 @@ func (o overview) verdict(check string) error {
 	return nil
 }
 
+// hidden removes a field of an embedded type from the JSON output.
+type hidden *struct{}
+
 // MarshalJSON puts the status behind the fields of "cluster status", which scripts read from this command too. As
 // there, they come from the first address that answers.
 func (o overview) MarshalJSON() ([]byte, error) {
@@ -77,7 +80,7 @@ func (o overview) MarshalJSON() ([]byte, error) {
 	if err != nil || first < 0 {
 		return status, err
 	}
-	cluster, err := json.Marshal(clusterJSONOf(*o.replies[first].cluster))
+	cluster, err := json.Marshal(o.replies[first].cluster)
 	if err != nil {
 		return nil, err
 	}
