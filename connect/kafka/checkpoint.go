@@ -78,7 +78,7 @@ type checkpoint struct {
 	// Initial has the number of partitions at the first look at a topic, if some of them were unavailable then.
 	Initial map[string]int32 `json:"initial,omitempty"`
 	// Last has five varints for each cursor: the topic's place among the sorted names in URIs, the partition, next,
-	// and the epoch and sum of the last record. An entry with another next is stale: release 0.1.0 has read on.
+	// and the epoch and sum of the last record. An entry whose next is not the committed offset is ignored.
 	Last []byte `json:"last,omitempty"`
 }
 

@@ -39,7 +39,7 @@ type change struct {
 	// Unchanged names the columns that After lacks, because the server does not log an unchanged TOAST value.
 	Unchanged []string `json:"unchanged"`
 
-	// key comes from keyExtension. It is empty if no key is known, and nil in the events of release 0.1.0.
+	// key comes from keyExtension. It is empty if no key is known, and nil if the event lacks the attribute.
 	key []string
 	// early comes from earlyExtension.
 	early bool

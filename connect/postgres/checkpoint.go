@@ -9,8 +9,8 @@ import (
 	"penstock/plugin"
 )
 
-// checkpoint is stored as JSON in the node's log, which has the checksum. A checkpoint of 0.1.0 lacks some fields. The
-// source then takes them from the server that it first meets.
+// checkpoint is stored as JSON in the node's log, which has the checksum. A start from start_offsets has none. The
+// source then takes the fields from the server that it first meets.
 type checkpoint struct {
 	Version int `json:"version"`
 

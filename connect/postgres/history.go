@@ -195,11 +195,10 @@ func (s *stream) recognise(t *pglogrepl.BeginMessage) error {
 	if !s.replaying || uint64(t.FinalLSN) < s.at.Commit {
 		return nil
 	}
-	same := s.at.XID == 0 || s.at.XID == t.Xid && s.at.Time == t.CommitTime.UnixMicro()
+	same := s.at.XID == t.Xid && s.at.Time == t.CommitTime.UnixMicro()
 	if uint64(t.FinalLSN) > s.at.Commit || !same {
 		return errOtherHistory
 	}
-	s.at.pass(t, s.at.Changes)
 	s.replaying = false
 	return nil
 }

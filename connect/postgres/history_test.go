@@ -292,27 +292,6 @@ func TestX12SlotThatWasLostOrMoved(t *testing.T) {
 	})
 }
 
-func TestX12CheckpointOfTheLastReleaseAdoptsTheServer(t *testing.T) {
-	systems.Only(t)
-	t.Parallel()
-	db := pgtest.New(t)
-	h := replicate(t, db, "t", "n int")
-	db.SQL(`INSERT INTO t VALUES (1); INSERT INTO t VALUES (2)`)
-	for len(h.events) < 2 { // without Ack, so the slot stays behind
-		if batch := h.read(); batch != nil {
-			h.commit(batch)
-		}
-	}
-	at, err := decodeCheckpoint(h.checkpoint)
-	require.NoError(t, err)
-	h.checkpoint = checkpoint{Stream: at.Stream, LSN: at.LSN, Commit: at.Commit, Changes: at.Changes}.encode()
-	h.restart()
-	h.catchUp(db, "t")
-	require.Contains(t, string(h.checkpoint), fmt.Sprintf(`"xid":%d,"time":%d`, at.XID, at.Time))
-	db.SQL(`INSERT INTO t VALUES (3)`)
-	h.requireNumbers("1 2 3")
-}
-
 func TestX12OutboxKeepsANewRowWithTheIDAndXminOfALostOne(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

@@ -231,12 +231,12 @@ func (o *outbox) Ack(ctx context.Context, _ *plugin.AckRequest) error {
 
 // delete fails if a row stays, because the source would send it again and again. A row that is gone already is fine.
 func (o *outbox) delete(ctx context.Context, at checkpoint) error {
-	var hashes []int64 // a checkpoint of 0.1.0 has none
+	var hashes []int64
 	for hash := range slices.Chunk(at.Hashes, 4) {
 		hashes = append(hashes, int64(binary.BigEndian.Uint32(hash)))
 	}
 	sent := `unnest($1::bigint[], $2::bigint[], $3::bigint[]) AS sent (id, writer, hash)
-		WHERE o.id = sent.id AND o.xmin::text::bigint = sent.writer AND (sent.hash IS NULL OR sent.hash = ` + outboxHash + `)`
+		WHERE o.id = sent.id AND o.xmin::text::bigint = sent.writer AND sent.hash = ` + outboxHash
 	remove := func(tx pgx.Tx) (int64, error) {
 		tag, err := tx.Exec(ctx, `DELETE FROM `+o.table.sql()+` AS o USING `+sent, at.IDs, at.XMins, hashes)
 		return tag.RowsAffected(), err

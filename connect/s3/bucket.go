@@ -114,10 +114,9 @@ func (b bucket) probe(ctx context.Context) error {
 	return errors.New("the server ignores If-None-Match, so a repeated delivery could replace an object and lose events")
 }
 
-// readProbe accepts an empty object, which version 0.1.0 wrote.
 func (b bucket) readProbe(ctx context.Context) error {
 	body, err := b.read(ctx, probeName)
-	if err == nil && len(body) > 0 && string(body) != probeBody {
+	if err == nil && string(body) != probeBody {
 		err = b.describe("read", probeName, errors.New("the server returns other bytes than it was given; delete this object after a repair"))
 	}
 	return err

@@ -82,7 +82,7 @@ func (o outcomes) open(deliveries []*plugin.Delivery) []*plugin.Delivery {
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	known := make(outcomes, len(batch.Deliveries))
 	if s.folder != "" && batch.Deliveries[0].AcceptedUnixNano == 0 {
-		return nil, errors.New("folders needs a node of version 0.2.0 or later, which sends the time of each event")
+		return nil, errors.New("folders needs the time at which each event was accepted, but the batch has none")
 	}
 	id := batch.CompactionId
 	if batch.Job != "" { // a replay job sends delivered events again on purpose

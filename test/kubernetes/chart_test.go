@@ -83,13 +83,6 @@ func TestX24AnOlderKubernetesGetsThePauseAsADrainDelay(t *testing.T) {
 	}
 }
 
-func TestChartTakesTheValuesOfTheLastRelease(t *testing.T) {
-	systems.Only(t)
-	absent := "--set=drainDelaySeconds=null,networkPolicy=null,serviceAccount=null,env=null,podLabels=null"
-	pod := render(t, minimal, absent, "--kube-version=1.34.0")["StatefulSet/drill"].at("spec.template.spec")
-	require.Equal(t, "10s", pod.list("containers")[0].named("env", "PENSTOCK_DRAIN_DELAY").text("value"))
-}
-
 func TestQ33OnlyTheNodesGetTheServiceAccount(t *testing.T) {
 	systems.Only(t)
 	objects := render(t, full)

@@ -61,6 +61,6 @@ Returns the seconds for which a stopping node keeps working. Before 1.34, Kubern
 parallel pods. There the next node makes that pause itself, after it is told to stop.
 */}}
 {{- define "penstock.drainDelay" -}}
-{{- $delay := ternary .Values.drainDelaySeconds 10 (hasKey .Values "drainDelaySeconds") }}{{/* --reuse-values may lack it */ -}}
+{{- $delay := .Values.drainDelaySeconds -}}
 {{ add $delay (ternary .Values.minReadySeconds 0 (semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version)) }}
 {{- end }}
