@@ -18,7 +18,7 @@ import (
 
 const (
 	address = "example.com/someone/penstock"
-	version = "v0.2.0"
+	version = "v0.3.0"
 )
 
 func TestOthersBuildWithTheClientAndThePluginModuleOnceThePathIsSet(t *testing.T) {
