@@ -13,9 +13,9 @@ import (
 type ProducerOptions struct {
 	// MaxEvents and MaxBytes bound the events that have no outcome yet. The defaults are 10,000 and 16 MiB.
 	MaxEvents, MaxBytes int
-	// RepeatFor is how long the producer repeats an event after a request with an unknown outcome. Keep it below the
+	// RetryFor is how long the producer repeats an event after a request with an unknown outcome. Keep it below the
 	// channel's dedup.window, or a repeat may be stored again. The default is 5 minutes.
-	RepeatFor time.Duration
+	RetryFor time.Duration
 	// OnRetry, if set, is told why a request will be repeated. The producer waits for it, so it must not block, send or close.
 	OnRetry func(error)
 }
@@ -75,8 +75,8 @@ func (c *Client) Producer(channel, source string, o ProducerOptions) *Producer {
 	if o.MaxBytes <= 0 {
 		o.MaxBytes = 16 << 20
 	}
-	if o.RepeatFor <= 0 {
-		o.RepeatFor = 5 * time.Minute
+	if o.RetryFor <= 0 {
+		o.RetryFor = 5 * time.Minute
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	p := &Producer{

@@ -85,8 +85,8 @@ func (s *sender) take() (batch []*Future, body []byte) {
 
 // overdue returns the reason why an event must not be sent any more, or nil.
 func (s *sender) overdue(f *Future) error {
-	if !f.doubted.IsZero() && time.Since(f.doubted) > s.options.RepeatFor {
-		return fmt.Errorf("not repeated after %s, because the channel may have forgotten its id", s.options.RepeatFor)
+	if !f.doubted.IsZero() && time.Since(f.doubted) > s.options.RetryFor {
+		return fmt.Errorf("not repeated after %s, because the channel may have forgotten its id", s.options.RetryFor)
 	}
 	return f.ctx.Err()
 }

@@ -41,8 +41,8 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	m.installs = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Namespace: "penstock", Subsystem: "cluster", Name: "installs_total", Help: "Snapshot installations by direction; more than a few an hour is a fault."}, []string{"direction"})
 	m.refused = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Namespace: "penstock", Subsystem: "cluster", Name: "refused_nodes_total",
-		Help: "Refused nodes, by reason: conflict (the same id twice), foreign (another cluster), key (wrong gossip key), removed (a former member) or version (incompatible program)."}, []string{"reason"})
+		Namespace: "penstock", Subsystem: "cluster", Name: "rejected_nodes_total",
+		Help: "Rejected nodes, by reason: conflict (the same id twice), foreign (another cluster), key (wrong gossip key), removed (a former member) or version (incompatible program)."}, []string{"reason"})
 	m.gossipNodes = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Namespace: "penstock", Subsystem: "cluster", Name: "gossip_nodes", Help: "Nodes seen by gossip, this one included, by state: alive, dead or left."}, []string{"state"})
 	m.inDoubt = gauge("in_doubt", "1 while this node may lack acknowledged entries. It does not vote or lead until it has caught up.")

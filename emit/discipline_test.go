@@ -66,7 +66,7 @@ func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
 func TestL17DedupWithoutTTL(t *testing.T) {
 	exactly := func(window time.Duration) error {
 		return channel(func(c *spec.Channel) {
-			c.Semantics, c.Dedup.Window, c.Dedup.OnFull = spec.ExactlyOnce, spec.Duration(window), "refuse"
+			c.Semantics, c.Dedup.Window, c.Dedup.OnFull = spec.ExactlyOnce, spec.Duration(window), "reject"
 		})
 	}
 	require.Error(t, exactly(0), "no window")

@@ -34,7 +34,7 @@ type SinkDeps struct {
 	DenyPrivate bool
 	// Proxy is the way out for webhooks; nil means none.
 	Proxy *webhook.Proxy
-	// Scan is the interval of scheduled replays, a part of the repeat window.
+	// Scan is the interval of scheduled replays, a part of the retry window.
 	Scan time.Duration
 	// FS is the file system of file emitters; nil means the real one.
 	FS vfs.FS
@@ -84,7 +84,7 @@ func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
 		return webhook.New(webhook.Config{
 			Webhook: w, Network: deps.Network, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets,
-			RepeatWindow: e.RepeatWindow(deps.Scan).Duration(), Proxy: deps.Proxy,
+			RetryWindow: e.RetryWindow(deps.Scan).Duration(), Proxy: deps.Proxy,
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
 		dir, err := deps.directoryOf(e)

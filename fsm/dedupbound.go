@@ -12,7 +12,7 @@ import (
 
 // This file bounds the memory used by the producer ids of all channels together.
 //
-//   - Channels with on_full: refuse keep their ids for the whole window. Together they may use 7/8 of the
+//   - Channels with on_full: reject keep their ids for the whole window. Together they may use 7/8 of the
 //     bound. Each may use 7/8 of the part of that share left by the others. So a flood on one channel leaves
 //     room for the rest.
 //   - Channels with on_full: shorten never reject events. While the total exceeds the bound, the one with the
@@ -49,7 +49,7 @@ type dedupCount struct {
 // dedupTotal is the memory use of all channels. It is derived from the rows.
 type dedupTotal struct {
 	bytes    uint64
-	refusing uint64       // the part used by channels with on_full: refuse
+	refusing uint64       // the part used by channels with on_full: reject
 	yielding dedupHolders // non-empty channels with on_full: shorten
 }
 
@@ -137,7 +137,7 @@ func (s *state) uncountDedup(c *channel) {
 	s.countDedup(c)
 }
 
-// refusingLimit returns the bytes that a channel with on_full: refuse may use.
+// refusingLimit returns the bytes that a channel with on_full: reject may use.
 func (s *state) refusingLimit(c *channel) uint64 {
 	others := s.remembered.refusing
 	if c.held.refuse {
@@ -147,7 +147,7 @@ func (s *state) refusingLimit(c *channel) uint64 {
 	return (all - min(others, all)) / 8 * 7
 }
 
-// admitKeys reports whether a request's ids fit. It is false only for new ids with on_full: refuse.
+// admitKeys reports whether a request's ids fit. It is false only for new ids with on_full: reject.
 func (s *state) admitKeys(c *channel, req *event.Request) bool {
 	s.expireDedup(c)
 	if !refusesFull(&c.spec) || s.keysFit(c, uint64(req.Len())) {
@@ -157,7 +157,7 @@ func (s *state) admitKeys(c *channel, req *event.Request) bool {
 	return fresh == 0 || s.keysFit(c, fresh)
 }
 
-// keysFit reports whether a channel with on_full: refuse has room for n more ids.
+// keysFit reports whether a channel with on_full: reject has room for n more ids.
 func (s *state) keysFit(c *channel, n uint64) bool {
 	if most := c.spec.Dedup.MaxKeys; most > 0 && c.dedup.keys+n > uint64(most) {
 		return false
@@ -206,7 +206,7 @@ func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 	}
 }
 
-// fitRefusing trims a channel that has just switched to on_full: refuse to its limit. The full window is
+// fitRefusing trims a channel that has just switched to on_full: reject to its limit. The full window is
 // guaranteed only for ids that arrive after the switch.
 func (s *state) fitRefusing(c *channel) {
 	for c.held.refuse && c.held.bytes > s.refusingLimit(c) {
@@ -214,14 +214,14 @@ func (s *state) fitRefusing(c *channel) {
 	}
 }
 
-// boundDedup sets the bound, unless channels with on_full: refuse would have to forget ids.
+// boundDedup sets the bound, unless channels with on_full: reject would have to forget ids.
 func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	switch {
 	case b.Bytes < MinDedupBound || b.Bytes > MaxDedupBound:
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("%d bytes: want %d to %d", b.Bytes, MinDedupBound, MaxDedupBound)}
 	case s.remembered.refusing > b.Bytes/8*7:
 		return command.PlainResult{Status: command.DedupFull, Message: fmt.Sprintf(
-			"channels with dedup.on_full: refuse hold %d bytes of ids, and may hold seven eighths of the bound: want at least %d",
+			"channels with dedup.on_full: reject hold %d bytes of ids, and may hold seven eighths of the bound: want at least %d",
 			s.remembered.refusing, s.remembered.refusing/7*8+8)}
 	}
 	s.dedupBound = b.Bytes
@@ -249,16 +249,16 @@ func readBound(s *state, id rowID, r *wire.Reader) {
 
 // DedupInfo is the memory of the ids of all channels, in bytes.
 type DedupInfo struct {
-	Bytes    uint64
-	Refusing uint64 // the part used by channels with on_full: refuse
-	Bound    uint64
+	Bytes     uint64
+	Rejecting uint64 // the part used by channels with on_full: reject
+	Bound     uint64
 }
 
 // Dedup returns the memory use and limit for the ids of all channels.
 func (m *Machine) Dedup() DedupInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return DedupInfo{Bytes: m.mu.remembered.bytes, Refusing: m.mu.remembered.refusing, Bound: m.mu.dedupBound}
+	return DedupInfo{Bytes: m.mu.remembered.bytes, Rejecting: m.mu.remembered.refusing, Bound: m.mu.dedupBound}
 }
 
 func (s *state) dedupFull(c *channel) (full float64) {

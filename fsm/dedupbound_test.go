@@ -197,7 +197,7 @@ func TestChannelThatSwitchesToRefusingKeepsToItsShare(t *testing.T) {
 	r.put(channelOf("c"))
 	r.flood("c", 0, 50_000)
 	c := channelOf("c")
-	c.Dedup.OnFull = spec.OnFullRefuse
+	c.Dedup.OnFull = spec.OnFullReject
 	r.put(c)
 	info, _ := r.m.Channel("c")
 	require.LessOrEqual(t, info.DedupBytes, uint64(2*MinDedupBound)*49/64)
@@ -301,7 +301,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 func anyChannel(chance *rand.Rand, name string) spec.Channel {
 	c := channelOf(name)
 	if chance.IntN(3) == 0 {
-		c.Dedup.OnFull = spec.OnFullRefuse
+		c.Dedup.OnFull = spec.OnFullReject
 	}
 	c.Dedup.Window = spec.Duration(int64(1+chance.IntN(100)) * second)
 	if chance.IntN(4) == 0 {
@@ -348,7 +348,7 @@ func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw
 	c, _ := r.m.Channel(channel)
 	if res.Status != command.OK {
 		require.Equal(r.t, command.DedupFull, res.Status)
-		require.Equal(r.t, spec.OnFullRefuse, c.Spec.Dedup.OnFull, "a shortening channel refused an event")
+		require.Equal(r.t, spec.OnFullReject, c.Spec.Dedup.OnFull, "a shortening channel refused an event")
 		return
 	}
 	dup := map[uint32]bool{}
@@ -502,7 +502,7 @@ func TestNoRequestTakesARefusingChannelBeyondItsShare(t *testing.T) {
 		r.put(exactly("c"))
 		r.m.mu.dedupBound = bound // as if other channels had the rest
 		statuses = append(statuses, r.send("c", "a", "b").Status)
-		require.LessOrEqual(t, r.m.Dedup().Refusing, bound/8*7/8*7)
+		require.LessOrEqual(t, r.m.Dedup().Rejecting, bound/8*7/8*7)
 	}
 	require.Subset(t, statuses, []command.Status{command.DedupFull, command.OK})
 }

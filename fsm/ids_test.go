@@ -74,7 +74,7 @@ func TestARequestForAnyOtherVersionOfTheSpecIsRefused(t *testing.T) {
 
 func TestAFullChannelTakesExactlyItsKeysAndAnyEventWithoutOne(t *testing.T) {
 	r, c := newHarness(t), channelOf("c")
-	c.Dedup.MaxKeys, c.Dedup.OnFull = 3, "refuse"
+	c.Dedup.MaxKeys, c.Dedup.OnFull = 3, "reject"
 	r.put(c)
 	r.send("c", "a", "b")
 	require.Equal(t, command.DedupFull, r.send("c", "c", "a", "d").Status)

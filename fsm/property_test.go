@@ -308,7 +308,7 @@ func (d *driver) spec() spec.Channel {
 	c := channelOf(d.name(), emitters...)
 	c.Dedup.Window = spec.Duration(int64(d.n(0, 30, "window")) * second)
 	c.Dedup.MaxKeys = d.n(5, 40, "max keys")
-	c.Dedup.OnFull = []string{"refuse", "shorten"}[d.n(0, 1, "on full")]
+	c.Dedup.OnFull = []string{"reject", "shorten"}[d.n(0, 1, "on full")]
 	c.Retention.Keep = spec.Duration(int64(d.n(0, 60, "keep")) * second)
 	return c
 }

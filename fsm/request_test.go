@@ -127,7 +127,7 @@ func TestTheLastKeyOfAGenerationIsKeptForTheWholeWindow(t *testing.T) {
 
 func TestDedupFullRefusesOrShortens(t *testing.T) {
 	ids := []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10"}
-	for _, onFull := range []string{"refuse", "shorten"} {
+	for _, onFull := range []string{"reject", "shorten"} {
 		r := newHarness(t)
 		c := channelOf("c")
 		c.Dedup.MaxKeys, c.Dedup.OnFull = 10, onFull
@@ -138,7 +138,7 @@ func TestDedupFullRefusesOrShortens(t *testing.T) {
 		require.EqualValues(t, 10, r.send("c", ids...).Duplicates, "a batch without new keys always fits")
 		res := r.send("c", "11", "12")
 		info, _ := r.m.Channel("c")
-		if onFull == "refuse" {
+		if onFull == "reject" {
 			require.Equal(t, command.DedupFull, res.Status)
 			require.EqualValues(t, 10, info.DedupKeys)
 			continue

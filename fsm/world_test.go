@@ -125,7 +125,7 @@ func (w *world) changeOneThing(c *spec.Channel) {
 	case what < 6:
 		c.Emitters[i].Filter, c.Emitters[i].Types = oneOf(w, "", "", "a", "b"), oneOf(w, nil, nil, []string{"t"})
 	case what < 8:
-		c.Dedup = spec.Dedup{Window: spec.Duration(oneOf[int64](w, 16, 64, 3600) * second), MaxKeys: oneOf(w, 0, 12, 40), OnFull: oneOf(w, "refuse", "shorten")}
+		c.Dedup = spec.Dedup{Window: spec.Duration(oneOf[int64](w, 16, 64, 3600) * second), MaxKeys: oneOf(w, 0, 12, 40), OnFull: oneOf(w, "reject", "shorten")}
 		c.Retention.Keep = spec.Duration(oneOf[int64](w, 1, 30, 300) * second)
 	case what == 8:
 		c.Order, c.OnKeyFailure = oneOf(w, spec.OrderNone, spec.OrderKey, spec.OrderTotal), oneOf(w, "park", "skip")

@@ -37,7 +37,7 @@ func hunts() map[mutant.Name]hunt {
 		mutant.SkipDirFsync:         {[]string{"power-name"}, 40 * time.Second, nil, append([]string{"files"}, lost...)}, // delivered files are names in a directory, too
 		mutant.TruncateAtBadCRC:     {[]string{"flip-pair"}, 60 * time.Second, nil, append([]string{"divergence"}, lost...)},
 		mutant.DedupNotInSnapshot:   {[]string{"replace-all"}, 10 * time.Second, trimmed, []string{"positions", "ids", "state hashes", "set"}},
-		mutant.OutcomeBeforeDLQSync: {[]string{"dest-refuse"}, 20 * time.Second, letters, []string{"dead letters", "deliveries", "ledger"}},
+		mutant.OutcomeBeforeDLQSync: {[]string{"dest-reject"}, 20 * time.Second, letters, []string{"dead letters", "deliveries", "ledger"}},
 		mutant.EmitOldEpoch:         {[]string{"owner-cut"}, 25 * time.Second, busy, []string{"fencing"}},
 		mutant.LabelAtFloor:         {[]string{"replace-all"}, 10 * time.Second, standing, []string{"deliveries"}},
 		mutant.NoBaseRecord:         {[]string{"replace-all"}, 10 * time.Second, standing, []string{"reactions"}},

@@ -14,9 +14,9 @@ type Channel struct {
 	Dedup    ChannelDedup `json:"dedup"`
 	// Spec has REDACTED in place of the literal header and query values of webhooks. A PUT keeps such a value.
 	Spec json.RawMessage `json:"spec"`
-	// RepeatWindows says, by emitter, how long its destination must remember ids.
-	RepeatWindows map[string]Duration `json:"repeat_windows"`
-	Outage        *Outage             `json:"outage,omitempty"` // nil in lists
+	// RetryWindows says, by emitter, how long its destination must remember ids.
+	RetryWindows map[string]Duration `json:"retry_windows"`
+	Outage       *Outage             `json:"outage,omitempty"` // nil in lists
 	// FilesInDataDir names the file emitters that write into a node's data directory. Their files are lost with that node.
 	FilesInDataDir []string `json:"files_in_data_dir,omitempty"`
 }
@@ -77,7 +77,7 @@ type ChannelPreview struct {
 	DryRun    bool     `json:"dry_run"` // always true
 	Index     uint64   `json:"index,omitempty"`
 	Name      string   `json:"name"`
-	Refused   string   `json:"refused,omitempty"` // the reason, if the server would refuse the change
+	Rejected  string   `json:"rejected,omitempty"` // the reason, if the server would reject the change
 	Semantics string   `json:"semantics"`
 	Version   uint64   `json:"version,omitempty"`
 	Warnings  []string `json:"warnings,omitempty"`

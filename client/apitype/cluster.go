@@ -84,9 +84,9 @@ type NodeMeta struct {
 
 // Dedup is the memory of producer ids over all channels, in bytes. It is the same on every node at the same index.
 type Dedup struct {
-	Bytes    uint64 `json:"bytes"`
-	Refusing uint64 `json:"refusing_bytes"` // the part used by channels with on_full: refuse
-	Bound    uint64 `json:"bound_bytes"`    // 0 until every member supports the bound
+	Bytes     uint64 `json:"bytes"`
+	Rejecting uint64 `json:"rejecting_bytes"` // the part used by channels with on_full: reject
+	Bound     uint64 `json:"bound_bytes"`     // 0 until every member supports the bound
 }
 
 // DedupRequest changes Dedup.Bound.

@@ -69,7 +69,7 @@ export interface ProducerOptions {
    * How long an event is repeated after a request with an unknown outcome. Keep it below the channel's dedup.window,
    * or a repeat may be stored again. The default is 5 minutes.
    */
-  repeatForMs?: number;
+  retryForMs?: number;
   /** Is told why a request will be repeated. If it throws, the process gets a warning. */
   onRetry?: (reason: string) => void;
 }

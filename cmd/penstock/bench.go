@@ -131,7 +131,7 @@ func ingestTable(w io.Writer, r *load.Result) {
 	row(w, "sent:", fmt.Sprintf("%d events in %d requests, %.2f s", r.Events, r.Requests, r.Seconds))
 	row(w, "accepted:", fmt.Sprintf("%d, %.0f events/s, %.1f MB/s", r.Accepted, r.EventsPerSecond, r.EventsPerSecond*float64(r.Size)/1e6))
 	row(w, "duplicates:", r.Duplicates)
-	row(w, "refused:", r.Refused)
+	row(w, "rejected:", r.Rejected)
 	row(w, "unknown:", r.Unknown)
 	row(w, "not sent:", r.NotSent)
 	for _, text := range sortedKeys(r.Faults) {

@@ -203,7 +203,7 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 		return 0, err
 	}
 	if filled.Failed() { // the ledger says how many there are
-		a.talk("penstock: filling the channel: %d events refused, %d unknown, %d not sent: %v", filled.Refused, filled.Unknown, filled.NotSent, filled.Faults)
+		a.talk("penstock: filling the channel: %d events refused, %d unknown, %d not sent: %v", filled.Rejected, filled.Unknown, filled.NotSent, filled.Faults)
 	}
 	if filled.Accepted == 0 {
 		return 0, errors.New("the channel could not be filled")

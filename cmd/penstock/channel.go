@@ -150,8 +150,8 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 		if err != nil {
 			return fmt.Errorf("channel %q: %w", ch.Name, err)
 		}
-		if one.Refused != "" {
-			refused = errors.Join(refused, fmt.Errorf("channel %q would be refused: %s (--discard drops them)", ch.Name, one.Refused))
+		if one.Rejected != "" {
+			refused = errors.Join(refused, fmt.Errorf("channel %q would be refused: %s (--discard drops them)", ch.Name, one.Rejected))
 		}
 		printWarnings(a, one.Name, one.Warnings)
 		would = append(would, one)
@@ -256,8 +256,8 @@ unless the URL of that emitter changes.`,
 				fmt.Fprintln(w)
 				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, words.Bytes(ch.Dedup.Bytes)))
 				row(w, "dedup window:", windowText(ch.Dedup))
-				for _, name := range slices.Sorted(maps.Keys(ch.RepeatWindows)) {
-					row(w, "repeat window:", fmt.Sprintf("%s must remember ids for at least %s", name, ch.RepeatWindows[name]))
+				for _, name := range slices.Sorted(maps.Keys(ch.RetryWindows)) {
+					row(w, "retry window:", fmt.Sprintf("%s must remember ids for at least %s", name, ch.RetryWindows[name]))
 				}
 				fmt.Fprintln(w)
 				if len(shown.Sources) > 0 {

@@ -27,7 +27,7 @@ func outageTable(w io.Writer, o *apitype.Outage) {
 }
 
 // atLimit explains the values of retention.on_unresolved.
-var atLimit = map[string]string{"refuse": "new events get 429", "dead_letter": "the oldest events become dead letters"}
+var atLimit = map[string]string{"reject": "new events get 429", "dead_letter": "the oldest events become dead letters"}
 
 func coveredText(seconds *float64) string {
 	if seconds == nil {

@@ -30,7 +30,7 @@ CloudEvents, or plain data. With --header, it is instead the body of one request
 
 Without --events, the command reads the channel's recent events, which needs the role consumer.
 
-The exit code is 1 if an event is refused, or is poison for any emitter.`,
+The exit code is 1 if an event is rejected, or is poison for any emitter.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if file == "" {
@@ -81,7 +81,7 @@ type trialJSON struct {
 	Event    string        `json:"event"` // its number in the file, or its position in the log
 	ID       string        `json:"id,omitempty"`
 	Type     string        `json:"type,omitempty"`
-	Ingest   string        `json:"ingest"` // accepted, poison or refused
+	Ingest   string        `json:"ingest"` // accepted, poison or rejected
 	Reason   string        `json:"reason,omitempty"`
 	Emitters []verdictJSON `json:"emitters"` // empty unless it is accepted
 }
@@ -127,11 +127,11 @@ func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) ([]trialJSO
 // ingest gives the event its derived id and key, and returns what a node would do with it.
 func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.ChannelInfo) (fate, reason string, err error) {
 	if s.refusal != nil {
-		return "refused", s.refusal.Error(), nil
+		return "rejected", s.refusal.Error(), nil
 	}
 	checked, poison, err := checker.Check(ctx, ch, []event.Event{s.event}, s.policy)
 	if v, ok := errors.AsType[*intake.Violation](err); ok {
-		return "refused", v.Field + ": " + v.Reason, nil
+		return "rejected", v.Field + ": " + v.Reason, nil
 	}
 	if err != nil {
 		return "", "", err
@@ -155,7 +155,7 @@ func trialVerdict(results []trialJSON) error {
 		}
 	}
 	if bad > 0 {
-		return fmt.Errorf("%d of %d events would be poison or refused", bad, len(results))
+		return fmt.Errorf("%d of %d events would be poison or rejected", bad, len(results))
 	}
 	return nil
 }

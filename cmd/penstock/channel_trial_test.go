@@ -32,9 +32,9 @@ func trialLines(t *testing.T, f *fake, stdin string, args ...string) (lines []st
 	file := filepath.Join(t.TempDir(), "channels.yaml")
 	require.NoError(t, os.WriteFile(file, []byte(trialSpec), 0o600))
 	code, stdout, stderr := cli(t, f, stdin, append([]string{"channel", "test", "-f", file}, args...)...)
-	if strings.Contains(stdout, "poison") || strings.Contains(stdout, "refused") {
+	if strings.Contains(stdout, "poison") || strings.Contains(stdout, "rejected") {
 		require.Equal(t, exitFailed, code)
-		require.Contains(t, stderr, "events would be poison or refused")
+		require.Contains(t, stderr, "events would be poison or rejected")
 	} else {
 		require.Zero(t, code, stderr)
 	}
@@ -50,8 +50,8 @@ func TestQ27ChannelTestShowsEachVerdictWithoutACluster(t *testing.T) {
 		"1 - penstock.event pings filtered -",
 		"2 a ping big poison 1:12: * cannot take this string and number",
 		"2 a ping pings match -",
-		"3 - - (all) refused event 0: line 1, column 1 (byte 0): source: is required and must not be empty",
-		"4 - penstock.event (all) refused data: does not satisfy the channel's schema: at the top: missing property 'price'",
+		"3 - - (all) rejected event 0: line 1, column 1 (byte 0): source: is required and must not be empty",
+		"4 - penstock.event (all) rejected data: does not satisfy the channel's schema: at the top: missing property 'price'",
 	}, trialLines(t, nil, `{"price": 60.5}
 		[{"specversion":"1.0","id":"a","source":"/s","type":"ping","data":{"price":"60"}}, {"specversion":"1.0","id":"b","type":"t"}] {}`,
 		"shop", "--events", "-"))

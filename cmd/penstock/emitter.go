@@ -143,7 +143,7 @@ The exit code is 1 if the test fails.`,
 			return cmp.Or(a.present(t, func(p *page) {
 				p.line(colour, channel+"/"+name+" "+verdict+" the test")
 				p.field("result", t.Detail)
-				p.field("answer", quoted(t.Response))
+				p.field("response", quoted(t.Response))
 				p.field("event", t.EventID)
 				p.field("took", fmt.Sprintf("%s, from %s", t.Took, t.Node))
 				if t.OK && t.EventID != "" {

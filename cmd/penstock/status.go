@@ -76,7 +76,7 @@ func (o overview) MarshalJSON() ([]byte, error) {
 		Cluster   hidden  `json:"cluster,omitempty"`
 		NodeID    hidden  `json:"node_id,omitempty"`
 	}{Severity: o.severity(), Status: o.Status, Addresses: o.replies})
-	first := slices.IndexFunc(o.replies, func(r reply) bool { return r.State == addressAnswers })
+	first := slices.IndexFunc(o.replies, func(r reply) bool { return r.State == addressResponds })
 	if err != nil || first < 0 {
 		return status, err
 	}

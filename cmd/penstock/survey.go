@@ -49,9 +49,9 @@ func (s *survey) close() {
 
 // The states of an address.
 const (
-	addressAnswers = "answers"
-	addressStandby = "standby"
-	addressFailed  = "failed"
+	addressResponds = "responds"
+	addressStandby  = "standby"
+	addressFailed   = "failed"
 )
 
 // reply is what one address has said.
@@ -93,7 +93,7 @@ func (s *survey) take(ctx context.Context, top int) (overview, error) {
 }
 
 func (s *survey) ask(ctx context.Context, i, top int) reply {
-	r := reply{Addr: s.addresses[i], State: addressAnswers}
+	r := reply{Addr: s.addresses[i], State: addressResponds}
 	r.status, r.err = s.clients[i].Status(ctx, top)
 	p, refused := client.AsProblem(r.err)
 	if refused && p.Standby != "" {
@@ -172,7 +172,7 @@ func (r reply) blindness() int {
 
 func overviewOf(replies []reply) (overview, error) {
 	best := slices.MinFunc(replies, func(a, b reply) int { return cmp.Compare(a.blindness(), b.blindness()) })
-	o := overview{Status: best.status, replies: replies, answered: best.State == addressAnswers}
+	o := overview{Status: best.status, replies: replies, answered: best.State == addressResponds}
 	switch standbys := o.standbys(); {
 	case best.State == addressFailed:
 		return o, best.err

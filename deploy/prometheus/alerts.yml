@@ -65,14 +65,14 @@ groups:
           description: "A signed webhook or another event could not be used. Its raw bytes are kept."
           runbook: docs/operate/alerts.md#penstockpoisonaccepted
       # A series begins with its first refusal, which increase does not see. The second half finds new series.
-      - alert: PenstockRequestsRefused
-        expr: 'sum by (channel, reason) (increase(penstock_node_refused_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"}[15m]) > 0 or (penstock_node_refused_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"} unless penstock_node_refused_requests_total offset 15m)) > 0'
+      - alert: PenstockRequestsRejected
+        expr: 'sum by (channel, reason) (increase(penstock_node_rejected_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"}[15m]) > 0 or (penstock_node_rejected_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"} unless penstock_node_rejected_requests_total offset 15m)) > 0'
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.channel }} refused requests: {{ $labels.reason }}"
           description: "Their events were not stored, and the sender may not repeat them."
-          runbook: docs/operate/alerts.md#penstockrequestsrefused
+          runbook: docs/operate/alerts.md#penstockrequestsrejected
       - alert: PenstockPoisonRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"poison\"}[5m])) > 0.1"
         for: 5m
@@ -366,7 +366,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.channel }} is close to its limit of producer ids"
-          description: "At the limit, a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
+          description: "At the limit, a channel with on_full: reject answers 429 to new ids, and one with shorten forgets the oldest early."
           runbook: docs/operate/alerts.md#penstockdedupnearlyfull
       - alert: PenstockDedupMemoryNearBound
         expr: "max(penstock_fsm_dedup_bytes > 0.9 * penstock_fsm_dedup_bound_bytes and penstock_fsm_dedup_bound_bytes > 0) > 0"
@@ -375,7 +375,7 @@ groups:
           severity: warning
         annotations:
           summary: "Producer ids use over 90% of their memory limit"
-          description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: refuse may answer 429."
+          description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: reject may answer 429."
           runbook: docs/operate/alerts.md#penstockdedupmemorynearbound
       - alert: PenstockDedupWindowShortened
         expr: "min by (channel) (penstock_fsm_dedup_window_seconds / penstock_fsm_dedup_declared_window_seconds) < 1"

@@ -189,15 +189,15 @@ tests:
         alertname: PenstockPoisonAccepted
         exp_alerts: []
   - interval: 1m
-    name: PenstockRequestsRefused fires
+    name: PenstockRequestsRejected fires
     input_series:
-      - series: 'penstock_node_refused_requests_total{instance="n1",channel="c",reason="inbound"}'
+      - series: 'penstock_node_rejected_requests_total{instance="n1",channel="c",reason="inbound"}'
         values: "1x25 2x10"
-      - series: 'penstock_node_refused_requests_total{instance="n1",channel="new",reason="bad-event"}'
+      - series: 'penstock_node_rejected_requests_total{instance="n1",channel="new",reason="bad-event"}'
         values: "_x25 1x10"
     alert_rule_test:
       - eval_time: 30m
-        alertname: PenstockRequestsRefused
+        alertname: PenstockRequestsRejected
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -206,7 +206,7 @@ tests:
             exp_annotations:
               summary: "c refused requests: inbound"
               description: "Their events were not stored, and the sender may not repeat them."
-              runbook: docs/operate/alerts.md#penstockrequestsrefused
+              runbook: docs/operate/alerts.md#penstockrequestsrejected
           - exp_labels:
               severity: warning
               channel: new
@@ -214,19 +214,19 @@ tests:
             exp_annotations:
               summary: "new refused requests: bad-event"
               description: "Their events were not stored, and the sender may not repeat them."
-              runbook: docs/operate/alerts.md#penstockrequestsrefused
+              runbook: docs/operate/alerts.md#penstockrequestsrejected
   - interval: 1m
-    name: PenstockRequestsRefused is quiet
+    name: PenstockRequestsRejected is quiet
     input_series:
-      - series: 'penstock_node_refused_requests_total{instance="n1",channel="c",reason="inbound"}'
+      - series: 'penstock_node_rejected_requests_total{instance="n1",channel="c",reason="inbound"}'
         values: "1x35"
-      - series: 'penstock_node_refused_requests_total{instance="n1",channel="c",reason="challenge"}'
+      - series: 'penstock_node_rejected_requests_total{instance="n1",channel="c",reason="challenge"}'
         values: "0+5x35"
-      - series: 'penstock_node_refused_requests_total{instance="n1",reason="unauthorized"}'
+      - series: 'penstock_node_rejected_requests_total{instance="n1",reason="unauthorized"}'
         values: "0+5x35"
     alert_rule_test:
       - eval_time: 30m
-        alertname: PenstockRequestsRefused
+        alertname: PenstockRequestsRejected
         exp_alerts: []
   - interval: 1m
     name: PenstockPoisonRate fires
@@ -1232,7 +1232,7 @@ tests:
               channel: c
             exp_annotations:
               summary: "c is close to its limit of producer ids"
-              description: "At the limit, a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
+              description: "At the limit, a channel with on_full: reject answers 429 to new ids, and one with shorten forgets the oldest early."
               runbook: docs/operate/alerts.md#penstockdedupnearlyfull
   - interval: 1m
     name: PenstockDedupNearlyFull is quiet
@@ -1258,7 +1258,7 @@ tests:
               severity: warning
             exp_annotations:
               summary: "Producer ids use over 90% of their memory limit"
-              description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: refuse may answer 429."
+              description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: reject may answer 429."
               runbook: docs/operate/alerts.md#penstockdedupmemorynearbound
   - interval: 1m
     name: PenstockDedupMemoryNearBound is quiet

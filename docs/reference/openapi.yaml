@@ -4505,13 +4505,13 @@ components:
           type: string
         outage:
           $ref: '#/components/schemas/Outage'
-        repeat_windows:
+        retry_windows:
           additionalProperties:
             description: Numbers with units.
             example: 1h30m
             pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
             type: string
-          description: RepeatWindows says, by emitter, how long its destination must remember ids.
+          description: RetryWindows says, by emitter, how long its destination must remember ids.
           type: object
         spec:
           additionalProperties: true
@@ -4528,7 +4528,7 @@ components:
         - accepted
         - dedup
         - spec
-        - repeat_windows
+        - retry_windows
       type: object
     ChannelDedup:
       description: ChannelDedup describes the producer ids that a channel remembers.
@@ -4588,8 +4588,8 @@ components:
           type: integer
         name:
           type: string
-        refused:
-          description: the reason, if the server would refuse the change
+        rejected:
+          description: the reason, if the server would reject the change
           type: string
         semantics:
           type: string
@@ -5010,14 +5010,14 @@ components:
           format: int64
           minimum: 0
           type: integer
-        refusing_bytes:
-          description: 'the part used by channels with on_full: refuse'
+        rejecting_bytes:
+          description: 'the part used by channels with on_full: reject'
           format: int64
           minimum: 0
           type: integer
       required:
         - bytes
-        - refusing_bytes
+        - rejecting_bytes
         - bound_bytes
       type: object
     DedupRequest:
@@ -7054,7 +7054,7 @@ components:
           type: integer
         on_full:
           enum:
-            - refuse
+            - reject
             - shorten
           type: string
         window:
@@ -7277,7 +7277,7 @@ components:
           type: string
         on_unresolved:
           enum:
-            - refuse
+            - reject
             - dead_letter
           type: string
       type: object

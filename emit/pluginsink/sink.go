@@ -169,7 +169,7 @@ func CheckExactness(d *plugin.Description, semantics spec.Semantics, e *spec.Emi
 	if err := d.Validate(); err != nil {
 		return fmt.Errorf("plugin %s: %w", e.Plugin.Name, err)
 	}
-	switch need := e.RepeatWindow(scan); {
+	switch need := e.RetryWindow(scan); {
 	case semantics != spec.ExactlyOnce:
 	case d.Exactness == plugin.ExactnessNone:
 		return fmt.Errorf("the channel is exactly-once, but plugin %s does not recognise duplicates with this configuration; use at-least-once", e.Plugin.Name)

@@ -21,12 +21,12 @@ import (
 
 // Header names of a request, in the canonical form, to which net/http would otherwise convert them each time.
 const (
-	HeaderID           = "Webhook-Id"
-	HeaderTimestamp    = "Webhook-Timestamp"
-	HeaderSignature    = "Webhook-Signature"
-	HeaderBatchID      = "Penstock-Compaction-Id"
-	HeaderPosition     = "Penstock-Position"
-	HeaderRepeatWindow = "Penstock-Repeat-Window"
+	HeaderID          = "Webhook-Id"
+	HeaderTimestamp   = "Webhook-Timestamp"
+	HeaderSignature   = "Webhook-Signature"
+	HeaderBatchID     = "Penstock-Compaction-Id"
+	HeaderPosition    = "Penstock-Position"
+	HeaderRetryWindow = "Penstock-Retry-Window"
 )
 
 // oneWrite is the largest body that net/http sends in one write with the headers, given a bytes.Reader.
@@ -61,7 +61,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 	}
 	header.Set(HeaderBatchID, b.ID)
 	header.Set(HeaderPosition, b.Deliveries[0].Position.String())
-	header[HeaderRepeatWindow] = t.window
+	header[HeaderRetryWindow] = t.window
 	if header.Get("User-Agent") == "" {
 		header.Set("User-Agent", "Penstock")
 	}

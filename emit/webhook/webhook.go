@@ -9,7 +9,7 @@
 //	webhook-signature       "v1,BASE64" for each secret, one or two, with a space between
 //	Penstock-Compaction-Id  the batch's id
 //	Penstock-Position       INDEX.ORD of the batch's first event; grows along a lane
-//	Penstock-Repeat-Window  seconds for which the receiver should remember the ids
+//	Penstock-Retry-Window  seconds for which the receiver should remember the ids
 //	traceparent, tracestate  sink.Batch.Trace, if there is one
 //
 // Guarantees:
@@ -63,8 +63,8 @@ type Config struct {
 	Classes map[string]string
 	// Secrets is required if Webhook has references. Every attempt reads them again.
 	Secrets Secrets
-	// RepeatWindow tells the receiver how long to remember ids. It is sent in whole seconds.
-	RepeatWindow time.Duration
+	// RetryWindow tells the receiver how long to remember ids. It is sent in whole seconds.
+	RetryWindow time.Duration
 }
 
 // Sink is a webhook destination. It is safe for concurrent use.
@@ -74,7 +74,7 @@ type Sink struct {
 	timeout time.Duration
 	classes *sink.Classifier
 	pool    *pool
-	window  []string // the value of HeaderRepeatWindow, shared by all requests
+	window  []string // the value of HeaderRetryWindow, shared by all requests
 }
 
 const (
@@ -97,7 +97,7 @@ func New(cfg Config) (*Sink, error) {
 		return nil, errors.New("webhook: at most two secrets")
 	}
 	s := &Sink{spec: cfg.Webhook, secrets: cfg.Secrets, timeout: cfg.Webhook.Timeout.Duration(), classes: classes}
-	s.window = []string{strconv.FormatInt(int64(cfg.RepeatWindow/time.Second), 10)}
+	s.window = []string{strconv.FormatInt(int64(cfg.RetryWindow/time.Second), 10)}
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}

@@ -16,7 +16,7 @@ const (
 	OK              Status = 1
 	StaleSpec       Status = 2  // the request was validated against another spec version; validate again and retry
 	NoSuchChannel   Status = 3  // also if the channel was deleted and recreated
-	DedupFull       Status = 4  // no room for more ids, and on_full is refuse
+	DedupFull       Status = 4  // no room for more ids, and on_full is reject
 	Malformed       Status = 5  // the command is invalid
 	StaleEpoch      Status = 6  // the owner or epoch has changed
 	NoSuchEmitter   Status = 7  // the emitter, the source or its channel does not exist

@@ -72,7 +72,7 @@ func (c *Channel) defaultWindow() Duration {
 // defaultOnFull prefers forgetting old ids to refusing events, unless that would break exactly-once.
 func defaultOnFull(s Semantics) string {
 	if s == ExactlyOnce {
-		return OnFullRefuse
+		return OnFullReject
 	}
 	return OnFullShorten
 }

@@ -26,14 +26,14 @@ func parseOne(t *testing.T, doc string) Channel {
 
 // A channel forgets its oldest ids early rather than refuse events, unless it promises to accept no event twice.
 func TestOnFullFollowsFromTheSemantics(t *testing.T) {
-	for semantics, want := range map[Semantics]string{AtMostOnce: OnFullShorten, AtLeastOnce: OnFullShorten, ExactlyOnce: OnFullRefuse} {
+	for semantics, want := range map[Semantics]string{AtMostOnce: OnFullShorten, AtLeastOnce: OnFullShorten, ExactlyOnce: OnFullReject} {
 		c, err := ParseJSON([]byte(`{"name":"a","order":"none","semantics":"` + string(semantics) + `","dedup":{"window":"1h"}}`))
 		require.NoError(t, err)
 		require.NoError(t, c.Validate())
 		require.Equal(t, want, c.Dedup.OnFull)
-		said, err := ParseJSON([]byte(`{"name":"a","order":"none","semantics":"` + string(semantics) + `","dedup":{"on_full":"refuse","max_keys":7}}`))
+		said, err := ParseJSON([]byte(`{"name":"a","order":"none","semantics":"` + string(semantics) + `","dedup":{"on_full":"reject","max_keys":7}}`))
 		require.NoError(t, err)
-		require.Equal(t, Dedup{Window: defaultWindow, MaxKeys: 7, OnFull: OnFullRefuse}, said.Dedup)
+		require.Equal(t, Dedup{Window: defaultWindow, MaxKeys: 7, OnFull: OnFullReject}, said.Dedup)
 	}
 }
 

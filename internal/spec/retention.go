@@ -2,7 +2,7 @@ package spec
 
 // The values of retention.on_unresolved.
 const (
-	OnUnresolvedRefuse     = "refuse"
+	OnUnresolvedReject     = "reject"
 	OnUnresolvedDeadLetter = "dead_letter"
 )
 
@@ -17,7 +17,7 @@ func (r Retention) BacklogLimit(logBytes int64) uint64 {
 // GivesUpBacklog reports whether a failing destination's oldest deliveries become dead letters at the backlog limit.
 // That is the default for every channel that can give up a delivery.
 func (c *Channel) GivesUpBacklog() bool {
-	return c.Retention.OnUnresolved != OnUnresolvedRefuse && c.Semantics != AtMostOnce && !c.parks()
+	return c.Retention.OnUnresolved != OnUnresolvedReject && c.Semantics != AtMostOnce && !c.parks()
 }
 
 func (c *Channel) parks() bool { return c.Order != OrderNone && c.OnKeyFailure == "park" }

@@ -12,7 +12,7 @@ func TestABacklogBecomesDeadLettersByDefaultWhereTheChannelAllowsIt(t *testing.T
 		`{"order":"key","on_key_failure":"skip"}`:                 true,
 		`{"order":"key"}`:                                         false,
 		`{"order":"none","semantics":"at-most-once"}`:             false,
-		`{"order":"none","retention":{"on_unresolved":"refuse"}}`: false,
+		`{"order":"none","retention":{"on_unresolved":"reject"}}`: false,
 	} {
 		c, err := ParseJSON([]byte(text))
 		require.NoError(t, err)

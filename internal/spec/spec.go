@@ -59,12 +59,12 @@ type Channel struct {
 type Dedup struct {
 	Window  Duration `json:"window" yaml:"window"`
 	MaxKeys int      `json:"max_keys" yaml:"max_keys"` // also "10M", "500k"; 0 = only the cluster's bound counts
-	OnFull  string   `json:"on_full" yaml:"on_full"`   // refuse | shorten; the default follows from the semantics
+	OnFull  string   `json:"on_full" yaml:"on_full"`   // reject | shorten; the default follows from the semantics
 }
 
 // The values of dedup.on_full.
 const (
-	OnFullRefuse  = "refuse"  // new ids are refused
+	OnFullReject  = "reject"  // new ids are refused
 	OnFullShorten = "shorten" // the oldest ids are forgotten early
 )
 
@@ -74,7 +74,7 @@ const (
 type Retention struct {
 	Keep          Duration `json:"keep" yaml:"keep"`
 	MaxUnresolved Size     `json:"max_unresolved,omitempty" yaml:"max_unresolved"`
-	OnUnresolved  string   `json:"on_unresolved,omitempty" yaml:"on_unresolved"` // refuse | dead_letter
+	OnUnresolved  string   `json:"on_unresolved,omitempty" yaml:"on_unresolved"` // reject | dead_letter
 }
 
 // Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout, Plugin and Queue is set.

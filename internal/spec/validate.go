@@ -132,7 +132,7 @@ func (c *Channel) validate(p *problems) error {
 	c.validateInbound(p)
 	inRange(p, "dedup.window", c.Dedup.Window, minWindow, maxWindow)
 	inRange(p, "dedup.max_keys", c.Dedup.MaxKeys, 0, maxKeys)
-	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullRefuse, OnFullShorten)
+	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullReject, OnFullShorten)
 	inRange(p, "retention.keep", c.Retention.Keep, 0, maxKeep)
 	if c.Retention.MaxUnresolved != 0 && c.Retention.MaxUnresolved < minUnresolved {
 		p.add("retention.max_unresolved", "%v is not at least %v", c.Retention.MaxUnresolved, minUnresolved)
@@ -171,14 +171,14 @@ func (c *Channel) validateEmitters(p *problems) {
 func (c *Channel) validateOnUnresolved(p *problems) {
 	const path = "retention.on_unresolved"
 	if c.Retention.OnUnresolved != "" {
-		p.oneOf(path, c.Retention.OnUnresolved, OnUnresolvedRefuse, OnUnresolvedDeadLetter)
+		p.oneOf(path, c.Retention.OnUnresolved, OnUnresolvedReject, OnUnresolvedDeadLetter)
 	}
 	switch {
 	case c.Retention.OnUnresolved != OnUnresolvedDeadLetter:
 	case c.Semantics == AtMostOnce:
-		p.add(path, "dead_letter, but an at-most-once channel has no dead letters; use refuse")
+		p.add(path, "dead_letter, but an at-most-once channel has no dead letters; use reject")
 	case c.parks():
-		p.add(path, "dead_letter conflicts with on_key_failure: park, which never gives up an event; use refuse, or on_key_failure: skip")
+		p.add(path, "dead_letter conflicts with on_key_failure: park, which never gives up an event; use reject, or on_key_failure: skip")
 	}
 }
 
@@ -204,7 +204,7 @@ func (c *Channel) validateExactlyOnce(p *problems) {
 		return
 	}
 	if c.Dedup.OnFull == OnFullShorten {
-		p.add("dedup.on_full", "shorten would silently break exactly-once when the window is full; use refuse")
+		p.add("dedup.on_full", "shorten would silently break exactly-once when the window is full; use reject")
 	}
 	for i := range c.Emitters {
 		e := &c.Emitters[i]

@@ -47,7 +47,7 @@ func TestEachRuleRefusesWithItsField(t *testing.T) {
 		"window zero":        {func(c *Channel) { c.Dedup.Window = 0 }, `dedup.window: 0s is not between 1s and 168h`},
 		"window long":        {func(c *Channel) { c.Dedup.Window = Duration(1000 * time.Hour) }, `dedup.window: 1000h is not between`},
 		"max_keys":           {func(c *Channel) { c.Dedup.MaxKeys = -1 }, `dedup.max_keys: -1 is not between 0 and`},
-		"on_full":            {func(c *Channel) { c.Dedup.OnFull = "forget" }, `dedup.on_full: "forget" is not one of refuse, shorten`},
+		"on_full":            {func(c *Channel) { c.Dedup.OnFull = "forget" }, `dedup.on_full: "forget" is not one of reject, shorten`},
 		"max_unresolved":     {func(c *Channel) { c.Retention.MaxUnresolved = 1 }, `retention.max_unresolved: 1B is not at least 1MiB`},
 		"emitter types":      {func(c *Channel) { c.Emitters[0].Types = []string{"a.*", "*.b"} }, `.types[1]: "*.b": * is allowed only at the end`},
 		"no emitter types":   {func(c *Channel) { c.Emitters[0].Types = []string{} }, `.types: is empty`},
@@ -123,7 +123,7 @@ func TestAllProblemsAreReportedAtOnce(t *testing.T) {
 func TestExactlyOnceIsRefusedWhereItCannotBeKept(t *testing.T) {
 	exact := func() Channel {
 		c := valid()
-		c.Semantics, c.Dedup = ExactlyOnce, Dedup{Window: Duration(time.Hour), OnFull: OnFullRefuse}
+		c.Semantics, c.Dedup = ExactlyOnce, Dedup{Window: Duration(time.Hour), OnFull: OnFullReject}
 		c.Emitters = c.Emitters[:2]
 		return c
 	}

@@ -9,7 +9,7 @@ import (
 
 func destinationFaults() []Fault {
 	return []Fault{{
-		Name: "dest-refuse", Long: true,
+		Name: "dest-reject", Long: true,
 		What:      "the destination of the emitter that gives up answers 400 to everything: each of its deliveries becomes a dead letter",
 		Confirmed: "the destination counted attempts it refused", begin: refuseAll,
 	}, {

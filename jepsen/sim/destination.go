@@ -24,7 +24,7 @@ const destinationAddr = "127.0.0.99:80"
 
 var destinationFaults = []kind{
 	{name: "outage", targets: withDestination, do: outage(reaction{status: http.StatusServiceUnavailable}, reaction{})},
-	{name: "dest-refuse", targets: withDestination, do: outage(reaction{status: http.StatusBadRequest})},
+	{name: "dest-reject", targets: withDestination, do: outage(reaction{status: http.StatusBadRequest})},
 	{name: "dest-hang", targets: withDestination, do: outage(reaction{takes: time.Hour})},
 	{name: "dest-slow", targets: withDestination, do: outage(reaction{kept: true, status: http.StatusOK, takes: time.Second})},
 	{name: "dest-unanswered", targets: withDestination, do: outage(reaction{kept: true})},

@@ -71,7 +71,7 @@ func hook(base func(emitter string) string, name, batch, retry string) string {
 
 func channel(name, order, window, keep, emitters string) string {
 	return fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":%q,"on_key_failure":"park",
-		"dedup":{"window":%q,"max_keys":10000000,"on_full":"refuse"},"retention":{"keep":%q},"emitters":[%s]}`, name, order, window, keep, emitters)
+		"dedup":{"window":%q,"max_keys":10000000,"on_full":"reject"},"retention":{"keep":%q},"emitters":[%s]}`, name, order, window, keep, emitters)
 }
 
 // Apply creates the channels through any node, and retries until all exist or ctx ends.

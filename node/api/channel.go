@@ -28,7 +28,7 @@ const maxSpecBytes = 256 << 10
 func (a channelAPI) channelOf(c fsm.ChannelInfo) apitype.Channel {
 	return apitype.Channel{
 		Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: specJSON(c.Spec.Redacted()),
-		RepeatWindows: a.repeatWindows(&c.Spec), FilesInDataDir: a.filesInDataDir(&c.Spec),
+		RetryWindows: a.retryWindows(&c.Spec), FilesInDataDir: a.filesInDataDir(&c.Spec),
 	}
 }
 
@@ -164,7 +164,7 @@ func badSpec(detail string) *problem {
 func (a channelAPI) dryRun(ctx context.Context, have fsm.ChannelInfo, edit, want *spec.Channel, discard bool) *apitype.ChannelPreview {
 	out := &apitype.ChannelPreview{Name: want.Name, Semantics: string(want.Semantics), DryRun: true, Index: have.Index, Version: have.Version}
 	if !discard {
-		out.Refused = a.deliveriesAtRisk(have, want)
+		out.Rejected = a.deliveriesAtRisk(have, want)
 	}
 	for _, change := range spec.EditDiff(specOf(have), edit, want) {
 		out.Changes = append(out.Changes, apitype.Change(change))

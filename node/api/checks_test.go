@@ -114,7 +114,7 @@ func TestADryRunShowsTheDifferenceAndChangesNothing(t *testing.T) {
 		DryRun, Changed bool
 		Version         uint64
 		Changes         []spec.Change
-		Refused         string
+		Rejected        string
 	}
 	put := func(c spec.Channel, more string) (w would) {
 		c.ApplyDefaults()
@@ -128,8 +128,8 @@ func TestADryRunShowsTheDifferenceAndChangesNothing(t *testing.T) {
 	next.Dedup.MaxKeys = 5
 	w := put(next, "")
 	require.True(t, w.Changed)
-	require.Contains(t, w.Refused, "emitter old has 1 pending")
-	require.Empty(t, put(next, "&discard=1").Refused)
+	require.Contains(t, w.Rejected, "emitter old has 1 pending")
+	require.Empty(t, put(next, "&discard=1").Rejected)
 	text := fmt.Sprint(w.Changes)
 	require.Contains(t, text, "+ emitters[new]")
 	require.Contains(t, text, "- emitters[old]")

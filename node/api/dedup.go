@@ -12,7 +12,7 @@ import (
 )
 
 func dedupOf(d fsm.DedupInfo) apitype.Dedup {
-	return apitype.Dedup{Bytes: d.Bytes, Refusing: d.Refusing, Bound: d.Bound}
+	return apitype.Dedup{Bytes: d.Bytes, Rejecting: d.Rejecting, Bound: d.Bound}
 }
 
 func channelDedupOf(c fsm.ChannelInfo) apitype.ChannelDedup {

@@ -75,7 +75,7 @@ func TestDryRunOfAJobWritesNothingAndReportsEventsThatAreGone(t *testing.T) {
 	require.Equal(t, []any{0.0, 3.0}, []any{out["selected"], out["gone"]})
 }
 
-func TestReplayBeyondTheRepeatWindowWarns(t *testing.T) {
+func TestReplayBeyondTheRetryWindowWarns(t *testing.T) {
 	s, ids := withLettersForJobs(t)
 	for _, late := range []bool{false, true} {
 		for path, body := range map[string]string{

@@ -117,8 +117,8 @@ type tally struct {
 	logged time.Time
 }
 
-var refusalsDesc = prometheus.NewDesc("penstock_node_refused_requests_total",
-	"Refused requests. Only requests with events have a channel. docs/reference/metrics.md lists the reasons.",
+var refusalsDesc = prometheus.NewDesc("penstock_node_rejected_requests_total",
+	"Rejected requests. Only requests with events have a channel. docs/reference/metrics.md lists the reasons.",
 	[]string{"channel", "reason"}, nil)
 
 // newRefusals begins with some series at 0, so that a node has the metric before its first refusal.

@@ -22,7 +22,7 @@ func (s *surface) refused() map[string]float64 {
 	counts := map[string]float64{}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
-			if n := m.GetCounter().GetValue(); n > 0 && f.GetName() == "penstock_node_refused_requests_total" {
+			if n := m.GetCounter().GetValue(); n > 0 && f.GetName() == "penstock_node_rejected_requests_total" {
 				counts[m.Label[0].GetValue()+" "+m.Label[1].GetValue()] = n
 			}
 		}

@@ -149,7 +149,7 @@ func (v *visit) previewOrApply(e *editor) (*apitype.Applied, error) {
 	case e.Name == "" && preview.Version != 0:
 		e.Mistakes = specfile.Mistakes([]byte(e.File), "name: a channel of this name exists; open it to change it")
 		return nil, nil
-	case v.field("seen") != e.Seen() || preview.Refused != "":
+	case v.field("seen") != e.Seen() || preview.Rejected != "":
 		e.Preview = &preview
 		return nil, nil
 	}
@@ -190,7 +190,7 @@ func (e editor) title() string {
 		return e.Name + " has changed meanwhile"
 	case e.Preview == nil:
 		return "The spec has " + words.Count(len(e.Mistakes), "mistake")
-	case e.Preview.Refused != "":
+	case e.Preview.Rejected != "":
 		return "The cluster would refuse this change"
 	case !e.Preview.Changed:
 		return "This changes nothing"

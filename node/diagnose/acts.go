@@ -37,7 +37,7 @@ type testRequest struct {
 
 type tested struct {
 	apitype.EmitterTest
-	Answer foreign.Text `json:"answer,omitzero"`
+	Answer foreign.Text `json:"response,omitzero"`
 }
 
 // Test tries the destination of an emitter that is no plugin; see emit.Try. The owner does that, because its network

@@ -31,7 +31,7 @@ import (
 )
 
 func allKinds() []kind {
-	all := append(slices.Clone(viewKinds), requestsRefused)
+	all := append(slices.Clone(viewKinds), requestsRejected)
 	for _, c := range metricConditions {
 		all = append(all, c.kind())
 	}

@@ -12,8 +12,8 @@ import (
 	"penstock/internal/words"
 )
 
-// requestsRefused is never critical, because anyone who reaches a node can cause it.
-var requestsRefused = kind{"requests-refused", []string{"RequestsRefused"}}
+// requestsRejected is never critical, because anyone who reaches a node can cause it.
+var requestsRejected = kind{"requests-rejected", []string{"RequestsRejected"}}
 
 // refusedWindow is how long a refused request stays a finding.
 const refusedWindow = 15 * time.Minute
@@ -45,7 +45,7 @@ func (c refusedCounts) add(channel, reason string, n uint64) {
 
 func refusedIn(r *readings) refusedCounts {
 	counts := refusedCounts{}
-	for _, s := range r.series("node_refused_requests_total") {
+	for _, s := range r.series("node_rejected_requests_total") {
 		channel, reason := s.labels["channel"], s.labels["reason"]
 		if channel == "" || lastingReasons[reason] == "" {
 			continue
@@ -61,7 +61,7 @@ func refusedIn(r *readings) refusedCounts {
 func (v *view) refusedFindings() (all []apitype.Finding) {
 	sums := refusedCounts{}
 	for _, r := range v.reports {
-		for channel, reasons := range r.Refused {
+		for channel, reasons := range r.Rejected {
 			for reason, n := range reasons {
 				sums.add(channel, reason, n)
 			}
@@ -92,5 +92,5 @@ func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
 	if spec.ValidName(channel) {
 		f.Channel, f.Title = channel, channel+" has refused "+words.Count(total, "request")
 	}
-	return requestsRefused.of(apitype.Warning, f)
+	return requestsRejected.of(apitype.Warning, f)
 }

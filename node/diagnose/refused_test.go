@@ -17,14 +17,14 @@ import (
 func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
 		registry := prometheus.NewRegistry()
-		refused := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "penstock_node_refused_requests_total"}, []string{"channel", "reason"})
+		refused := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "penstock_node_rejected_requests_total"}, []string{"channel", "reason"})
 		registry.MustRegister(refused)
 		after := func(d time.Duration) (found []apitype.Finding) {
 			time.Sleep(d)
 			families, err := registry.Gather()
 			require.NoError(t, err)
 			c.service.conditions.check("n1", families, time.Now())
-			return slices.DeleteFunc(c.status(t, false).Findings, func(f apitype.Finding) bool { return f.Kind != requestsRefused.name })
+			return slices.DeleteFunc(c.status(t, false).Findings, func(f apitype.Finding) bool { return f.Kind != requestsRejected.name })
 		}
 		refused.WithLabelValues("orders", "challenge").Add(100)
 		refused.WithLabelValues("orders", "overloaded").Add(100)
@@ -32,7 +32,7 @@ func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 		require.Empty(t, after(readEvery))
 
 		refused.WithLabelValues("orders", "bad-event").Add(2)
-		c.reports["n3"].Refused = refusedCounts{"orders": {"bad-event": 1, "unauthorized": 1200}, "(unknown)": {"no-such-channel": 1}}
+		c.reports["n3"].Rejected = refusedCounts{"orders": {"bad-event": 1, "unauthorized": 1200}, "(unknown)": {"no-such-channel": 1}}
 		found := after(readEvery)
 		require.Len(t, found, 2)
 		require.Equal(t, []string{"Penstock has refused 1 request for unknown channels", ""}, []string{found[0].Title, found[0].Channel})
@@ -41,7 +41,7 @@ func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 			"In the last 15 minutes: 3 with an invalid event (bad-event); 1,200 with an invalid token (unauthorized).",
 		}, []string{found[1].Title, found[1].Channel, found[1].Severity, found[1].Cause})
 
-		c.reports["n3"].Refused = nil
+		c.reports["n3"].Rejected = nil
 		require.Len(t, after(refusedWindow-readEvery), 1)
 		require.Empty(t, after(readEvery))
 	})

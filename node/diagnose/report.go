@@ -17,7 +17,7 @@ const reportMethod method[struct{}, *report] = "node.report"
 type report struct {
 	NotReady string                   `json:"not_ready,omitempty"`
 	Findings []apitype.Finding        `json:"findings,omitempty"` // from its metrics
-	Refused  refusedCounts            `json:"refused,omitempty"`
+	Rejected refusedCounts            `json:"rejected,omitempty"`
 	Emitters []ownedEmitter           `json:"emitters,omitempty"`
 	Sources  map[uint64]source.Health `json:"sources"`
 }
@@ -29,7 +29,7 @@ type ownedEmitter struct {
 }
 
 func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
-	r := &report{Findings: s.conditions.findings(), Refused: s.conditions.refusals(), Sources: s.deps.Sources("")}
+	r := &report{Findings: s.conditions.findings(), Rejected: s.conditions.refusals(), Sources: s.deps.Sources("")}
 	if err := s.deps.Ready(); err != nil {
 		r.NotReady = err.Error()
 	}

@@ -73,7 +73,7 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 
 // dedupFull names the dedup limit that a request has hit.
 func dedupFull(ch fsm.ChannelInfo) error {
-	const policy = "the channel has dedup.on_full: refuse"
+	const policy = "the channel has dedup.on_full: reject"
 	if most := ch.Spec.Dedup.MaxKeys; most > 0 && ch.DedupKeys >= uint64(most)/10*9 {
 		return refuse(DedupFull, "%s, and its dedup window has reached dedup.max_keys", policy)
 	}

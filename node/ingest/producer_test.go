@@ -84,7 +84,7 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRefuses(t *testing.T) {
 	s, bed, _ := newService(t)
 	c := orders
-	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullRefuse}
+	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullReject}
 	ch := bed.Put(c)
 	_, err := s.Accept(t.Context(), ch, offsetAt("in", "p", 1, 1, false), oneEvent)
 	require.Equal(t, OffsetOwned, ReasonOf(err), err)
@@ -164,7 +164,7 @@ func TestTheBacklogOfAnyEmitterStopsProducersOnlyAboveItsLimit(t *testing.T) {
 	}{{true, backlog, false}, {true, backlog - 1, true}, {false, backlog/9*8 + 9, false}, {false, backlog/9*8 - 1, true}} {
 		ch.Spec.Retention = spec.Retention{MaxUnresolved: step.limit}
 		if step.refuse {
-			ch.Spec.Retention.OnUnresolved = spec.OnUnresolvedRefuse
+			ch.Spec.Retention.OnUnresolved = spec.OnUnresolvedReject
 		}
 		_, err := s.EncodeRecords(t.Context(), nil, ch, oneEvent)
 		require.Equal(t, step.full, ReasonOf(err) == BacklogFull, "%+v: %v", step, err)

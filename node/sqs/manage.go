@@ -36,7 +36,7 @@ func newQueue(name string) Queue {
 	e.Retry.MaxAttempts, e.Queue.Body = 0, spec.BodyData
 	c := &spec.Channel{Name: ChannelOf(name), Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Dedup: spec.Dedup{Window: standardWindow}}
 	if e.Queue.FIFO() {
-		c.Order, c.OnMissingKey, c.Dedup = spec.OrderKey, spec.MissingKeyReject, spec.Dedup{Window: fifoWindow, OnFull: spec.OnFullRefuse}
+		c.Order, c.OnMissingKey, c.Dedup = spec.OrderKey, spec.MissingKeyReject, spec.Dedup{Window: fifoWindow, OnFull: spec.OnFullReject}
 	}
 	return Queue{Queue: e.Queue, Emitter: &e, Channel: c}
 }

@@ -72,5 +72,5 @@ func failureOfIngest(err error) string {
 	case errors.Is(err, context.Canceled): // a source stops, perhaps after a try without an answer
 		return "cut-off"
 	}
-	return "refused"
+	return "rejected"
 }

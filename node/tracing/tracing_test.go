@@ -115,7 +115,7 @@ func TestAnEventWithoutAContextGetsOneOnlyIfItIsSampled(t *testing.T) {
 
 func TestAFailedIngestSaysWhetherItMayBeCommittedAndQuotesNothing(t *testing.T) {
 	for want, err := range map[string]error{
-		"refused":         errors.New("hidden"),
+		"rejected":        errors.New("hidden"),
 		"unknown-outcome": fmt.Errorf("hidden: %w", &cluster.ProposeError{Outcome: cluster.Unknown}),
 		"not-committed":   fmt.Errorf("hidden: %w", &cluster.ProposeError{Outcome: cluster.NotCommitted}),
 	} {

@@ -24,11 +24,11 @@ type command struct {
 	MaxBytes  int `json:"max_bytes,omitempty"`
 
 	// open
-	Addresses   []string `json:"addresses,omitempty"`
-	Channel     string   `json:"channel,omitempty"`
-	CA          string   `json:"ca,omitempty"`
-	MaxEvents   int      `json:"max_events,omitempty"`
-	RepeatForMS int      `json:"repeat_for_ms,omitempty"`
+	Addresses  []string `json:"addresses,omitempty"`
+	Channel    string   `json:"channel,omitempty"`
+	CA         string   `json:"ca,omitempty"`
+	MaxEvents  int      `json:"max_events,omitempty"`
+	RetryForMS int      `json:"retry_for_ms,omitempty"`
 
 	// enqueue
 	N           int               `json:"n"`

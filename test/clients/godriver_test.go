@@ -88,7 +88,7 @@ func (d *goDriver) open(c command) error {
 		return err
 	}
 	d.producer = cluster.Producer(c.Channel, source, client.ProducerOptions{
-		MaxEvents: c.MaxEvents, MaxBytes: c.MaxBytes, RepeatFor: milliseconds(c.RepeatForMS),
+		MaxEvents: c.MaxEvents, MaxBytes: c.MaxBytes, RetryFor: milliseconds(c.RetryForMS),
 		OnRetry: func(error) { d.print(report{Kind: "retry"}) },
 	})
 	return nil

@@ -184,7 +184,7 @@ func staysUnknown(t *testing.T, language string) {
 
 func stopsRepeating(t *testing.T, language string) {
 	s := newScripted(t, 1, losing((*call).commit))
-	d := open(t, language, command{Addresses: s.addresses, RepeatForMS: 10}) // less than any pause
+	d := open(t, language, command{Addresses: s.addresses, RetryForMS: 10}) // less than any pause
 	require.Contains(t, d.expect(d.enqueue(command{ID: "lost-0"}), unknown).Error, "forgotten")
 	d.expect(d.enqueue(command{ID: "later"}), committed)
 	require.Len(t, s.nodes(), 2)
@@ -222,7 +222,7 @@ func honoursRetryAfter(t *testing.T, language string) {
 	require.GreaterOrEqual(t, calls[2].at.Sub(calls[1].at), 90*time.Millisecond, "the second pause is at least 100 ms")
 }
 
-// A channel with dedup.on_full: refuse answers like this to more new ids than its dedup.max_keys.
+// A channel with dedup.on_full: reject answers like this to more new ids than its dedup.max_keys.
 func shrinks(t *testing.T, language string) {
 	d, s, g := gated(t, language, command{}, func(c *call) {
 		if len(c.ids) > 4 {

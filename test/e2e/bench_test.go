@@ -33,8 +33,8 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 		var r load.Result
 		bench(g, &r, append([]string{"ingest", "counted"}, args...)...)
 		require.Equal(t, r.Events, r.Accepted, "%+v", r)
-		require.Zero(t, r.Duplicates+r.Refused+r.Unknown+r.NotSent)
-		require.Equal(t, r.Requests, r.Answered)
+		require.Zero(t, r.Duplicates+r.Rejected+r.Unknown+r.NotSent)
+		require.Equal(t, r.Requests, r.Succeeded)
 		require.Equal(t, r.Events, r.Requests*int64(r.Batch))
 		require.LessOrEqual(t, r.Latency.P50, r.Latency.P99)
 		require.LessOrEqual(t, r.Latency.P99, r.Latency.Max)

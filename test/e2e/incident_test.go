@@ -93,7 +93,7 @@ func TestTheDemoFailsAndItsPrintedCommandsMendIt(t *testing.T) {
 	var guide []string
 	eventually(t, time.Minute, "the demo's guide", func() error {
 		text := tailOf(log, 1<<20)
-		if guide = regexp.MustCompile(`(?s)console: http://(\S+)/console\n.*curl -X POST (\S+/mend)\n.*?penstock (dlq replay[^\n]*)\n`).FindStringSubmatch(text); guide == nil {
+		if guide = regexp.MustCompile(`(?s)console: http://(\S+)/console\n.*curl -X POST (\S+/fix)\n.*?penstock (dlq replay[^\n]*)\n`).FindStringSubmatch(text); guide == nil {
 			return fmt.Errorf("%s", text)
 		}
 		return nil

@@ -51,7 +51,7 @@ func (d *batchRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		d.batchOf[e.ID] = batch
 	}
-	d.window = r.Header.Get("Penstock-Repeat-Window")
+	d.window = r.Header.Get("Penstock-Retry-Window")
 	status, stall := d.status, d.stallAt > 0 && len(d.batchOf) >= d.stallAt
 	d.mu.Unlock()
 	if stall {

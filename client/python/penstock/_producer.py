@@ -34,7 +34,7 @@ class Producer:
         tls: if it is set, an address without a scheme means https.
         max_events, max_bytes: bound the events that have no outcome yet.
         request_timeout: limits one request. The default exceeds a node's deadline, so that its answer arrives first.
-        repeat_for: how long an event is repeated after a request with an unknown outcome. Keep it below the
+        retry_for: how long an event is repeated after a request with an unknown outcome. Keep it below the
             channel's dedup.window, or a repeat may be stored again.
     """
 
@@ -49,17 +49,17 @@ class Producer:
         max_events: int = 10_000,
         max_bytes: int = 16 << 20,
         request_timeout: float = 15,
-        repeat_for: float = 300,
+        retry_for: float = 300,
     ) -> None:
-        if min(max_events, max_bytes, request_timeout, repeat_for) <= 0:
-            raise ValueError("max_events, max_bytes, request_timeout and repeat_for must be positive")
+        if min(max_events, max_bytes, request_timeout, retry_for) <= 0:
+            raise ValueError("max_events, max_bytes, request_timeout and retry_for must be positive")
         if not isinstance(tls, ssl.SSLContext | None):
             raise TypeError("tls: want an ssl.SSLContext, such as ssl.create_default_context(cafile=PATH)")
         self._source = source
         self._process = os.getpid()
         self._route = Route(addresses, secure=tls is not None)
         self._connection = Connection(channel, token, tls, request_timeout)
-        self._queue = Queue(max_events, max_bytes, repeat_for)
+        self._queue = Queue(max_events, max_bytes, retry_for)
         # The bounds of the next request. client/sender.go gives the reasons for their changes.
         self._events, self._body_bytes = _REQUEST_EVENTS, _REQUEST_BYTES
         self._threads = (

@@ -38,8 +38,8 @@ class Pending:
 class Queue:
     """Safe for all threads. It resolves futures without its lock, because they run the caller's callbacks."""
 
-    def __init__(self, max_events: int, max_bytes: int, repeat_for: float) -> None:
-        self._max_events, self._max_bytes, self._repeat_for = max_events, max_bytes, repeat_for
+    def __init__(self, max_events: int, max_bytes: int, retry_for: float) -> None:
+        self._max_events, self._max_bytes, self._retry_for = max_events, max_bytes, retry_for
         # Held by the one caller that may wait for room, so that small events cannot starve a large one.
         self._turn = threading.Lock()
         self._lock = threading.RLock()
@@ -100,8 +100,8 @@ class Queue:
                     break
                 if now >= event.deadline or not event.start():
                     overdue.append((event, TIMED_OUT))
-                elif now - event.doubted > self._repeat_for:
-                    reason = f"not repeated after {self._repeat_for}s, because the channel may have forgotten its id"
+                elif now - event.doubted > self._retry_for:
+                    reason = f"not repeated after {self._retry_for}s, because the channel may have forgotten its id"
                     overdue.append((event, reason))
                 else:
                     event.sending = True

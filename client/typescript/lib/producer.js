@@ -32,15 +32,15 @@ class Producer {
 
   /** @param {ProducerOptions} options */
   constructor(options) {
-    const { maxEvents = 10_000, maxBytes = 16 << 20, requestTimeoutMs = 15_000, repeatForMs = 300_000 } = options;
-    if (!(Math.min(maxEvents, maxBytes, requestTimeoutMs, repeatForMs) > 0)) {
-      throw new RangeError("maxEvents, maxBytes, requestTimeoutMs and repeatForMs must be positive");
+    const { maxEvents = 10_000, maxBytes = 16 << 20, requestTimeoutMs = 15_000, retryForMs = 300_000 } = options;
+    if (!(Math.min(maxEvents, maxBytes, requestTimeoutMs, retryForMs) > 0)) {
+      throw new RangeError("maxEvents, maxBytes, requestTimeoutMs and retryForMs must be positive");
     }
     this.#source = options.source;
     this.#onRetry = options.onRetry;
     this.#route = new Route(options.addresses, options.tls !== undefined);
     this.#connection = new Connection(options, requestTimeoutMs);
-    this.#queue = new Queue({ maxEvents, maxBytes, repeatForMs }, () => this.#proceed());
+    this.#queue = new Queue({ maxEvents, maxBytes, retryForMs }, () => this.#proceed());
   }
 
   /** @param {Event} event @param {WaitOptions} [options] */

@@ -38,7 +38,7 @@ class Queue {
   trouble = ""; // why the last request failed
 
   /**
-   * @param {{ maxEvents: number, maxBytes: number, repeatForMs: number }} limits
+   * @param {{ maxEvents: number, maxBytes: number, retryForMs: number }} limits
    * @param {() => void} changed is called soon after events have come or gone
    */
   constructor(limits, changed) {
@@ -70,12 +70,12 @@ class Queue {
    */
   take(most, bodyBytes) {
     const batch = [];
-    const { repeatForMs } = this.#limits;
+    const { retryForMs } = this.#limits;
     const now = performance.now();
     let size = 1;
     for (const event of this.#events) {
-      if (now - event.doubted > repeatForMs) {
-        this.#giveUp(event, `not repeated after ${repeatForMs} ms, because the channel may have forgotten its id`);
+      if (now - event.doubted > retryForMs) {
+        this.#giveUp(event, `not repeated after ${retryForMs} ms, because the channel may have forgotten its id`);
         continue;
       }
       if (batch.length === most || (batch.length > 0 && size + event.bytes + 1 > bodyBytes)) break;

@@ -3,10 +3,10 @@ channels:
     semantics: at-least-once        # at-most-once | at-least-once | exactly-once
     order: key                      # none | key (CloudEvents partitionkey, else subject) | total
     on_key_failure: park
-    dedup: {window: 10m, max_keys: 10M, on_full: refuse}
+    dedup: {window: 10m, max_keys: 10M, on_full: reject}
     types: []
     on_invalid: reject
-    retention: {keep: 1h, max_unresolved: 10GiB, on_unresolved: refuse}
+    retention: {keep: 1h, max_unresolved: 10GiB, on_unresolved: reject}
     emitters:
       - name: billing
         kind: webhook

@@ -48,7 +48,7 @@ func (d *Demo) url() string { return "http://" + d.listener.Addr().String() }
 func (d *Demo) Guide() string {
 	return fmt.Sprintf(`demo: a shop sends a few events a second, and its destination orders/billing refuses refunds
   see what is wrong:     penstock status
-  mend the destination:  curl -X POST %s/mend
+  fix the destination:   curl -X POST %s/fix
   send them again:       penstock dlq replay --channel orders --emitter billing --wait
   break it again:        curl -X POST %[1]s/break`, d.url())
 }

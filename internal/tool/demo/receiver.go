@@ -8,7 +8,7 @@ import (
 
 const refund = "order.refunded"
 
-// Receiver takes every webhook, but /billing refuses refunds until a POST to /mend, and again after one to /break. It is
+// Receiver takes every webhook, but /billing refuses refunds until a POST to /fix, and again after one to /break. It is
 // safe for concurrent use.
 type Receiver struct{ mended atomic.Bool }
 
@@ -17,8 +17,8 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	switch path := q.URL.Path; {
 	case q.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
-		http.Error(w, "use POST, as in: curl -X POST http://"+q.Host+"/mend", http.StatusMethodNotAllowed)
-	case path == "/mend":
+		http.Error(w, "use POST, as in: curl -X POST http://"+q.Host+"/fix", http.StatusMethodNotAllowed)
+	case path == "/fix":
 		r.mended.Store(true)
 		fmt.Fprintln(w, "billing now takes refunds; next: penstock dlq replay --channel orders --emitter billing --wait")
 	case path == "/break":

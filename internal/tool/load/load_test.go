@@ -142,11 +142,11 @@ func TestOutcomesAreCountedSeparately(t *testing.T) {
 	cfg.Events, cfg.Batch = 500, 10
 	r, err := Run(context.Background(), cfg)
 	require.NoError(t, err)
-	require.Equal(t, r.Events, r.Accepted+r.Duplicates+r.Refused+r.Unknown+r.NotSent)
+	require.Equal(t, r.Events, r.Accepted+r.Duplicates+r.Rejected+r.Unknown+r.NotSent)
 	require.EqualValues(t, 500, r.Events)
 	require.EqualValues(t, 190, r.Accepted)
 	require.EqualValues(t, 10, r.Duplicates)
-	require.EqualValues(t, 100, r.Refused)
+	require.EqualValues(t, 100, r.Rejected)
 	require.EqualValues(t, 200, r.Unknown)
 	require.EqualValues(t, 10, r.Faults["429 overloaded"])
 	require.EqualValues(t, 10, r.Faults["504 unknown-outcome"])

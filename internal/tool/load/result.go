@@ -40,12 +40,12 @@ type Result struct {
 // tally counts requests and events.
 type tally struct {
 	Requests   int64 `json:"requests"`
-	Answered   int64 `json:"answered"` // requests with a 200
+	Succeeded  int64 `json:"succeeded"` // requests with a 200
 	Events     int64 `json:"events"`
 	Accepted   int64 `json:"accepted"`
 	Duplicates int64 `json:"duplicates"`
 	Poisoned   int64 `json:"poisoned"` // of the accepted
-	Refused    int64 `json:"refused"`  // certainly not committed
+	Rejected   int64 `json:"rejected"` // certainly not committed
 	Unknown    int64 `json:"unknown"`  // may be committed or not
 	NotSent    int64 `json:"not_sent"`
 	BytesSent  int64 `json:"bytes_sent"`
@@ -117,12 +117,12 @@ func newResult(cfg Config) *Result {
 
 func (r *Result) merge(t *tally, latency, service *hdrhistogram.Histogram) {
 	r.Requests += t.Requests
-	r.Answered += t.Answered
+	r.Succeeded += t.Succeeded
 	r.Events += t.Events
 	r.Accepted += t.Accepted
 	r.Duplicates += t.Duplicates
 	r.Poisoned += t.Poisoned
-	r.Refused += t.Refused
+	r.Rejected += t.Rejected
 	r.Unknown += t.Unknown
 	r.NotSent += t.NotSent
 	r.BytesSent += t.BytesSent
@@ -146,7 +146,7 @@ func (r *Result) finish(took time.Duration, cpu float64) {
 }
 
 // Failed reports whether any event was rejected, not sent, or has an unknown outcome.
-func (r *Result) Failed() bool { return r.Refused+r.Unknown+r.NotSent > 0 }
+func (r *Result) Failed() bool { return r.Rejected+r.Unknown+r.NotSent > 0 }
 
 // Per100k returns CPU seconds for 100 000 accepted events.
 func (r *Result) Per100k(cpu float64) float64 { return cpu / max(float64(r.Accepted), 1) * 1e5 }

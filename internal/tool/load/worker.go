@@ -107,7 +107,7 @@ func (w *worker) accepted(a answer, events int64) bool {
 		w.tally.fault(fmt.Errorf("a 200 that does not count %d events: %.200s", events, a.body))
 		return false
 	}
-	w.tally.Answered++
+	w.tally.Succeeded++
 	w.tally.Accepted += body.Accepted
 	w.tally.Duplicates += body.Duplicates
 	w.tally.Poisoned += body.Poisoned
@@ -120,7 +120,7 @@ func (w *worker) refused(a answer, events int64) bool {
 	if problem.Committed != "no" {
 		w.tally.Unknown += events
 	} else {
-		w.tally.Refused += events
+		w.tally.Rejected += events
 	}
 	w.tally.fault(fmt.Errorf("%d %s", a.status, kindOf(problem.Type)))
 	return false

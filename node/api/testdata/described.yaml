@@ -407,8 +407,8 @@ refine:
   SpecChannel.on_key_failure: {enum: [park, skip]}
   SpecChannel.on_missing_key: {enum: [reject, unordered]}
   SpecChannel.on_invalid: {enum: [reject, poison]}
-  SpecDedup.on_full: {enum: [refuse, shorten]}
-  SpecRetention.on_unresolved: {enum: [refuse, dead_letter]}
+  SpecDedup.on_full: {enum: [reject, shorten]}
+  SpecRetention.on_unresolved: {enum: [reject, dead_letter]}
   SpecInbound: {required: [scheme, secrets]}
   SpecInbound.scheme: {enum: [github, stripe, slack, shopify, standard-webhooks, hmac]}
   SpecHMAC.algorithm: {enum: [sha256, sha512, sha1]}

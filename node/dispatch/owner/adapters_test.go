@@ -131,7 +131,7 @@ func TestAnEmitterRunsWithThePromisesOfItsChannel(t *testing.T) {
 
 func TestABacklogIsGivenUpOnlyIfItIsTooLargeAndTheChannelAllowsIt(t *testing.T) {
 	b, c := testbed.New(t), orders(stdout("out"))
-	for _, c.Retention.OnUnresolved = range []string{spec.OnUnresolvedRefuse, "dead_letter"} {
+	for _, c.Retention.OnUnresolved = range []string{spec.OnUnresolvedReject, "dead_letter"} {
 		b.Put(c)
 		for _, large := range []bool{false, true} {
 			deps := depsOf(b)

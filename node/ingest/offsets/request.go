@@ -19,8 +19,8 @@ type Request struct {
 // Result is the leader's answer to a Request.
 type Result struct {
 	Generation uint64 `json:"generation"`
-	Through    uint64 `json:"through"`           // the table is at least as new as this index
-	Refusal    string `json:"refusal,omitempty"` // set instead of the others if a repeat would not help
+	Through    uint64 `json:"through"`             // the table is at least as new as this index
+	Refusal    string `json:"rejection,omitempty"` // set instead of the others if a repeat would not help
 }
 
 type call struct {

@@ -155,7 +155,7 @@ func TestASourceWaitsWhileTheDedupWindowIsFull(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.Put(spec.Channel{
 			Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{r.info().Spec},
-			Dedup: spec.Dedup{Window: spec.Duration(time.Hour), MaxKeys: 1, OnFull: spec.OnFullRefuse},
+			Dedup: spec.Dedup{Window: spec.Duration(time.Hour), MaxKeys: 1, OnFull: spec.OnFullReject},
 		})
 		s := r.play(record("a"), record("b"))
 		got := r.run(dedupPause + time.Second)[0]

@@ -58,7 +58,7 @@ async function obey(c) {
         maxEvents: c.max_events,
         maxBytes: c.max_bytes,
         requestTimeoutMs: c.timeout_ms,
-        repeatForMs: c.repeat_for_ms,
+        retryForMs: c.retry_for_ms,
         onRetry: () => report("retry"),
       });
       return;

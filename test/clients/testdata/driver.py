@@ -39,7 +39,7 @@ def open_producer(c: Fields) -> penstock.Producer:
         max_events=c.get("max_events"),
         max_bytes=c.get("max_bytes"),
         request_timeout=seconds(c),
-        repeat_for=seconds(c, "repeat_for_ms"),
+        retry_for=seconds(c, "retry_for_ms"),
     )
     return penstock.Producer(c.get("addresses", []), c["channel"], "/shop", token="secret", **options)
 

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// RepeatWindow returns how long the emitter's destination must remember an id to recognise its retries and its
+// RetryWindow returns how long the emitter's destination must remember an id to recognise its retries and its
 // scheduled replays. scan is the owner's dead_letter.scan. The result is in whole seconds, at most about ten years.
 //
 // The window does not include waits that have no limit: a pause, a parked event, or a dead letter that waits for
 // its turn or for the end of an outage.
-func (e *Emitter) RepeatWindow(scan time.Duration) Duration {
+func (e *Emitter) RetryWindow(scan time.Duration) Duration {
 	round := e.Retry.Backoff.Max.Duration().Seconds() // one wait and one attempt
 	if e.Plugin != nil {
 		round += e.Plugin.Timeout.Duration().Seconds()

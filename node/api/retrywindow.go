@@ -10,23 +10,23 @@ import (
 	"penstock/internal/spec"
 )
 
-// repeatWindows returns, by emitter, how long the destinations of a channel must remember ids.
-func (a channelAPI) repeatWindows(c *spec.Channel) map[string]apitype.Duration {
+// retryWindows returns, by emitter, how long the destinations of a channel must remember ids.
+func (a channelAPI) retryWindows(c *spec.Channel) map[string]apitype.Duration {
 	windows := map[string]apitype.Duration{}
 	for i := range c.Emitters {
-		windows[c.Emitters[i].Name] = apitype.Duration(c.Emitters[i].RepeatWindow(a.deps.Scan))
+		windows[c.Emitters[i].Name] = apitype.Duration(c.Emitters[i].RetryWindow(a.deps.Scan))
 	}
 	return windows
 }
 
-// lateReplay returns a warning if an event with this stamp is older than the emitter's repeat window.
+// lateReplay returns a warning if an event with this stamp is older than the emitter's retry window.
 func (a *backend) lateReplay(ref delivery.EmitterRef, accepted int64) (warnings []string) {
 	e, ok := a.deps.Machine.Emitter(ref)
-	window := e.Spec.RepeatWindow(a.deps.Scan)
+	window := e.Spec.RetryWindow(a.deps.Scan)
 	if !ok || a.deps.Cluster.Now().Sub(time.Unix(0, accepted)) <= window.Duration() {
 		return nil
 	}
-	return []string{fmt.Sprintf("events are older than the repeat window of %s/%s (%s), so its destination may have forgotten "+
+	return []string{fmt.Sprintf("events are older than the retry window of %s/%s (%s), so its destination may have forgotten "+
 		"their ids and process them again", e.Channel, e.Emitter, window)}
 }
 

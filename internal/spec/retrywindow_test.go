@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRepeatWindowCoversRetriesAndScheduledReplays(t *testing.T) {
+func TestRetryWindowCoversRetriesAndScheduledReplays(t *testing.T) {
 	backoff := Backoff{Max: Duration(45 * time.Second)}
 	for want, retry := range map[time.Duration]Retry{
 		66 * time.Minute:   {TTL: Duration(time.Hour), Backoff: backoff},
@@ -16,6 +16,6 @@ func TestRepeatWindowCoversRetriesAndScheduledReplays(t *testing.T) {
 		maxKeep.Duration(): {MaxAttempts: maxAttempts, Backoff: Backoff{Max: maxRetryTime}},
 	} {
 		e := Emitter{Retry: retry, DeadLetter: DeadLetter{MaxRetries: 5}, Webhook: &Webhook{Timeout: Duration(15 * time.Second)}}
-		require.Equal(t, want, e.RepeatWindow(time.Minute).Duration())
+		require.Equal(t, want, e.RetryWindow(time.Minute).Duration())
 	}
 }
