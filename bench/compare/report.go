@@ -103,7 +103,12 @@ func claims(rows map[key][]measured) string {
 		claim{"p50, 1 × 1 ÷ NATS `always`", p50(ours, oneRequest) / p50(natsAlways, messageRow(1, load.JSON)), true, 0.7}))
 }
 
+// claimTable leaves out the comparisons with another build unless the run had one.
 func claimTable(list []claim) string {
+	list = slices.DeleteFunc(slices.Clone(list), func(c claim) bool { return math.IsNaN(c.value) && strings.HasSuffix(c.what, oldBuild) })
+	if len(list) == 0 {
+		return ""
+	}
 	var b strings.Builder
 	b.WriteString("| ratio | measured | target | |\n|---|---:|---:|---|\n")
 	for _, c := range list {
