@@ -38,6 +38,9 @@ type OverQuota struct {
 	RetryAfter time.Duration
 }
 
+// Error returns the reason.
+func (o *OverQuota) Error() string { return o.Reason }
+
 type usageKey struct {
 	via   credential
 	id    string

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
@@ -68,7 +67,7 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 	if prob == nil {
 		return fsm.AuditSuccess, success
 	}
-	why := strings.TrimPrefix(prob.Type, apitype.ProblemPrefix) + ": " + prob.Detail
+	why := prob.kind() + ": " + prob.Detail
 	if prob.Committed == "unknown" {
 		return fsm.AuditUnknown, why
 	}

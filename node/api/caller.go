@@ -9,7 +9,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
-	"penstock/event"
 	"penstock/node/access"
 	"penstock/node/audit"
 )
@@ -112,29 +111,6 @@ func unauthorized(detail string) *problem {
 
 func notAllowed(err error) *problem {
 	return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
-}
-
-// admitEvents checks a parsed request against the producer's sources, and charges its quota. A request that only
-// moves an offset counts as one event, because it also costs a commit.
-func (a ingestAPI) admitEvents(ctx context.Context, offset *event.Offset, events []event.Event, bytes int64) *problem {
-	c := callerOf(ctx)
-	overQuota := a.charge(ctx, int64(max(1, len(events))), bytes)
-	if err := c.auth.Sources(c.Actor, c.channel).Check(offset, events); err != nil {
-		return notAllowed(err)
-	}
-	return overQuota
-}
-
-// charge counts against the caller's quota, or returns 429 if it is used up.
-func (a ingestAPI) charge(ctx context.Context, events, bytes int64) *problem {
-	return quotaProblem(a.deps.Access.Charge(callerOf(ctx).Actor, events, bytes))
-}
-
-func quotaProblem(over *access.OverQuota) *problem {
-	if over == nil {
-		return nil
-	}
-	return newProblem(http.StatusTooManyRequests, apitype.KindQuota, "quota exceeded", over.Reason).notCommitted().retryAfter(over.RetryAfter)
 }
 
 // visibleSources returns the sources whose offsets the caller may read.

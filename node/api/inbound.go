@@ -50,26 +50,21 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	upload := a.uploads.newUpload(ctx, cancel, w, address)
 	defer close(upload.left)
-	held, ok := a.deps.Ingest.Webhooks.Enter(address)
-	for !ok && upload.makeRoom(ctx) {
-		held, ok = a.deps.Ingest.Webhooks.Enter(address)
+	makeRoom := func() bool { return upload.makeRoom(ctx) }
+	request, err := a.deps.Ingest.EnterWebhook(address, makeRoom)
+	if err != nil {
+		return a.strangerProblem(err)
 	}
-	if !ok {
-		return a.overloaded()
-	}
-	defer held.Leave()
-	request := inbound.Request{Header: r.Header}
+	defer request.Leave()
+	webhook := inbound.Request{Header: r.Header}
 	err = upload.read(func() error {
-		return readWebhook(&request, uploadBody{held.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
+		return readWebhook(&webhook, uploadBody{request.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
 	})
 	if err != nil {
 		return a.uploadProblem(w, err)
 	}
-	request.Received = time.Now()
-	receipt, err := a.deps.Ingest.AcceptWebhook(ctx, ch, request, func(bytes int64) bool { return upload.reserve(ctx, &held, bytes) })
-	if errors.Is(err, ingest.ErrNoRoom) {
-		return a.overloaded()
-	}
+	webhook.Received = time.Now()
+	receipt, err := request.AcceptWebhook(ctx, ch, webhook, makeRoom)
 	if err != nil {
 		return a.strangerProblem(err)
 	}

@@ -75,16 +75,6 @@ func (u *upload) makeRoom(ctx context.Context) bool {
 	}
 }
 
-// reserve raises held to size bytes, and reports whether they fit. It evicts older uploads to get room.
-func (u *upload) reserve(ctx context.Context, held *ingest.Reservation, size int64) bool {
-	for !held.Raise(size) {
-		if !u.makeRoom(ctx) {
-			return false
-		}
-	}
-	return true
-}
-
 // evictFor interrupts the oldest upload, or returns nil. An address with other uploads can evict only those.
 func (l *uploads) evictFor(u *upload) *upload {
 	l.mu.Lock()

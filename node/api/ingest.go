@@ -11,8 +11,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/node/ingest"
 	"penstock/node/ingest/intake"
 )
@@ -23,20 +21,15 @@ type ingestAPI struct{ *backend }
 // ingest accepts all events of a request or none. It answers 200 only after an fsync on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	a.nameLeader(w.Header())
-	if prob := a.charge(r.Context(), 0, 0); prob != nil { // spares parsing the body
-		prob.write(w)
+	request, err := a.deps.Ingest.Enter(r.Context(), ingest.Producer{Actor: callerOf(r.Context()).Actor, Access: a.deps.Access})
+	if err != nil {
+		a.ingestProblem(err).write(w)
 		return
 	}
-	held, ok := a.deps.Ingest.Producers.Enter(actorOf(r))
-	if !ok {
-		a.overloaded().write(w)
-		return
-	}
-	defer held.Leave()
-	cores.Exempt(r.Context())
+	defer request.Leave()
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	answer, prob := a.accept(ctx, w, r, &held)
+	answer, prob := a.accept(ctx, w, r, &request)
 	if prob != nil {
 		prob.write(w)
 		return
@@ -61,15 +54,8 @@ func encodeCounts(r *apitype.SendResult) []byte {
 	return append(b, "}\n"...)
 }
 
-func (a ingestAPI) overloaded() *problem {
-	limits := a.deps.Ingest.Config()
-	return newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded",
-		fmt.Sprintf("this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its share",
-			limits.InFlight, limits.InFlightBytes)).notCommitted()
-}
-
 // accept parses and commits the events.
-func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *ingest.Reservation) (*apitype.SendResult, *problem) {
+func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, request *ingest.Request) (*apitype.SendResult, *problem) {
 	offset, err := offsetOf(r)
 	if err != nil {
 		return nil, badRequest(err.Error()).notCommitted()
@@ -78,39 +64,17 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if prob != nil {
 		return nil, prob
 	}
-	events, prob := a.receiveEvents(ctx, w, r, ch, offset, held)
-	if prob != nil {
-		return nil, prob
+	events, err := event.ParseHTTP(r.Header, request.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Now()), ingest.NewID)
+	if err != nil {
+		request.RejectBody(ctx)
+		return nil, a.uploadProblem(w, err)
 	}
-	receipt, err := a.deps.Ingest.Accept(ctx, ch, offset, events)
+	event.AddTrace(events, event.TraceOfHeader(r.Header)) // first, so that the copies are charged
+	receipt, err := request.Accept(ctx, ch, offset, events)
 	if err != nil {
 		return nil, a.ingestProblem(err)
 	}
 	return answerOfReceipt(r, receipt), nil
-}
-
-// receiveEvents parses the body, and charges its events to the node's memory limit and the caller's quota.
-func (a ingestAPI) receiveEvents(
-	ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, offset *event.Offset, held *ingest.Reservation,
-) ([]event.Event, *problem) {
-	events, err := event.ParseHTTP(r.Header, held.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Now()), ingest.NewID)
-	if err != nil {
-		cores.Wasted(ctx)
-		a.deps.Access.Charge(callerOf(ctx).Actor, 1, held.BodyBytes())
-		a.deps.Ingest.CountRejected(1)
-		return nil, a.uploadProblem(w, err)
-	}
-	event.AddTrace(events, event.TraceOfHeader(r.Header)) // first, so that the copies are charged
-	charged, ok := held.Keep(ctx, events)
-	if !ok {
-		a.deps.Ingest.CountRejected(len(events))
-		return nil, a.overloaded()
-	}
-	if prob := a.admitEvents(ctx, offset, events, charged); prob != nil {
-		a.deps.Ingest.CountRejected(len(events))
-		return nil, prob
-	}
-	return events, nil
 }
 
 // uploadProblem converts an error from reading a body. It closes the connection instead of reading the rest.
@@ -121,7 +85,7 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 		return newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down",
 			"the shutdown interrupted the upload").notCommitted()
 	case errors.Is(err, ingest.ErrNoRoom):
-		return a.overloaded()
+		return a.ingestProblem(a.deps.Ingest.NoRoomError())
 	case isBusy(err):
 		return busy(err)
 	}

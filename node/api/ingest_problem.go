@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/node/access"
 	"penstock/node/ingest"
 	"penstock/node/ingest/intake"
 )
@@ -17,12 +18,15 @@ var ingestProblems = map[ingest.Reason]struct {
 	retryAfter  time.Duration
 }{
 	ingest.Invalid:        {http.StatusBadRequest, apitype.KindBadEvent, "bad event", 0},
+	ingest.WrongSource:    {http.StatusForbidden, apitype.KindForbidden, "not allowed", 0},
 	ingest.BadSignature:   {http.StatusUnauthorized, apitype.KindUnauthorized, "no valid signature", 0},
 	ingest.NoChannel:      {http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", 0},
 	ingest.OffsetOwned:    {http.StatusConflict, apitype.KindConflict, "offset belongs to a source", 0},
 	ingest.TooManyOffsets: {http.StatusConflict, apitype.KindConflict, "too many source offsets", 0},
 	ingest.BadSchema:      {http.StatusInternalServerError, apitype.KindInternal, intake.ErrSchema.Error(), 0},
 	ingest.Refused:        {http.StatusInternalServerError, apitype.KindInternal, "request refused", 0},
+	ingest.OverQuota:      {http.StatusTooManyRequests, apitype.KindQuota, "quota exceeded", 0},
+	ingest.NoRoom:         {http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", 0},
 	ingest.OutOfTime:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "out of time", 0},
 	ingest.StorageFull:    {http.StatusInsufficientStorage, apitype.KindStorageFull, "storage full", 5 * time.Second},
 	ingest.BacklogFull:    {http.StatusTooManyRequests, apitype.KindOverloaded, "too much undelivered", 5 * time.Second},
@@ -53,6 +57,9 @@ func (a *backend) ingestProblem(err error) *problem {
 	p := newProblem(row.status, row.kind, row.title, err.Error()).notCommitted()
 	if row.retryAfter > 0 {
 		p.retryAfter(row.retryAfter)
+	}
+	if over, ok := errors.AsType[*access.OverQuota](err); ok {
+		p.retryAfter(over.RetryAfter)
 	}
 	if v := new(intake.Violation); errors.As(err, &v) {
 		p.Ordinal, p.Field = &v.Ordinal, v.Field

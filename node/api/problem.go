@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -21,6 +22,9 @@ type problem apitype.Problem
 func newProblem(status int, kind, title, detail string) *problem {
 	return &problem{Type: apitype.ProblemPrefix + kind, Title: title, Status: status, Detail: detail}
 }
+
+// kind returns one of the constants such as apitype.KindConflict.
+func (p *problem) kind() string { return strings.TrimPrefix(p.Type, apitype.ProblemPrefix) }
 
 func (p *problem) retryAfter(d time.Duration) *problem {
 	p.RetryAfterSeconds = max(1, int((d+time.Second-1)/time.Second))

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -30,6 +29,9 @@ const (
 
 // reasonChallenge marks a producer's request without a credential. Many programs send their password only after a 401.
 const reasonChallenge = "challenge"
+
+// reasonQuota marks a request of a producer that is over its quota.
+const reasonQuota = "quota"
 
 // unknownChannel is the label for a producer's request to a channel that does not exist. It is not a valid name.
 const unknownChannel = "(unknown)"
@@ -59,7 +61,7 @@ func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *ca
 
 // reasonOf returns the label for a problem, or "" if the problem does not count as a refusal.
 func reasonOf(p *problem, q *http.Request, takes senders) string {
-	switch kind := strings.TrimPrefix(p.Type, apitype.ProblemPrefix); {
+	switch kind := p.kind(); {
 	case takes == fromWebhooks && kind == apitype.KindNoSuchChannel:
 		return ""
 	case takes == fromWebhooks && kind == apitype.KindUnauthorized:
@@ -75,7 +77,7 @@ func reasonOf(p *problem, q *http.Request, takes senders) string {
 	case takes != fromProducers, p.Committed == "unknown":
 		return ""
 	case kind == apitype.KindQuota:
-		return "quota"
+		return reasonQuota
 	case p.Title == titleSlowBody, p.Title == titleBrokenBody:
 		return "upload"
 	default:
@@ -124,7 +126,7 @@ var refusalsDesc = prometheus.NewDesc("penstock_node_rejected_requests_total",
 // newRefusals begins with some series at 0, so that a node has the metric before its first refusal.
 func newRefusals(exists func(channel string) bool) *refusals {
 	r := &refusals{exists: exists, all: map[refusal]tally{}}
-	for _, reason := range []string{"unauthorized", "forbidden", "quota", "unverified", "signature", "inbound"} {
+	for _, reason := range []string{"unauthorized", "forbidden", reasonQuota, "unverified", "signature", "inbound"} {
 		r.all[refusal{reason: reason}] = tally{}
 	}
 	return r

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -52,8 +51,9 @@ type sqsCall struct {
 	r           *http.Request
 	id          string
 	actor       access.Actor
-	channel     string // of a send, for the count of refusals
-	answerBytes int64  // counted in unread
+	channel     string         // of a send, for the count of refusals
+	send        ingest.Request // zero until Queue has admitted a send
+	answerBytes int64          // counted in unread
 }
 
 // ServeHTTP answers every request that it has begun, also during a drain.
@@ -96,6 +96,7 @@ func (c *sqsCall) serve() (a sqs.Answer) {
 	defer cancel()
 	ctx = cores.Begin(ctx, c.deps.Cores, c.actor.Name)
 	defer cores.Leave(ctx)
+	defer c.send.Leave()
 	a.Action = q.Action
 	a.Result, a.Err = q.Do(ctx, c)
 	return a
@@ -145,7 +146,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 func (c *sqsCall) unauthenticated(err error) error {
 	switch {
 	case errors.Is(err, access.ErrForbidden):
-		return c.refuse(notAllowed(err))
+		return c.denied(err)
 	case errors.Is(err, access.ErrUnknown):
 		err = sqs.UnknownKey.Errorf("this node's token file has no such access key")
 	}
@@ -167,7 +168,7 @@ func (c *sqsCall) onCore(bytes int, work func() (useful bool)) error {
 	defer cores.Leave(ctx)
 	cores.Exempt(ctx)
 	if err := cores.Spend(ctx, bytes); err != nil {
-		return c.refuse(busy(err))
+		return c.noCore(err)
 	}
 	if !work() {
 		cores.Wasted(ctx)
@@ -195,35 +196,9 @@ func (c *sqsCall) readBody() (body []byte, held *ingest.Reservation, err error) 
 		err = ingest.ErrNoRoom
 	}
 	if err != nil {
-		return nil, held, c.refuse(ingestAPI{c.backend}.uploadProblem(c.w, err))
+		return nil, held, c.uploadError(err)
 	}
 	return body, held, nil
-}
-
-// refuse counts a problem, and converts it for the protocol. It returns nil for nil.
-func (c *sqsCall) refuse(p *problem) error {
-	if p == nil {
-		return nil
-	}
-	var takes senders
-	if c.channel != "" {
-		takes = fromProducers
-	}
-	if reason := reasonOf(p, c.r, takes); reason != "" {
-		c.metrics.refusals.count(refusal{c.channel, reason})
-	}
-	kind := sqs.InvalidValue
-	switch {
-	case p.Status == http.StatusForbidden:
-		kind = sqs.Denied
-	case p.Status == http.StatusNotFound:
-		kind = sqs.NoQueue
-	case p.Status == http.StatusTooManyRequests, p.Status == http.StatusInsufficientStorage:
-		kind = sqs.Throttled
-	case p.Status == http.StatusRequestTimeout, p.Status >= http.StatusInternalServerError:
-		kind = sqs.Unavailable
-	}
-	return kind.Errorf("%s: %s", p.Title, strings.TrimPrefix(p.Detail, p.Title+": "))
 }
 
 var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}

@@ -4,80 +4,42 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"time"
 
-	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/node/dispatch/queue"
-	"penstock/node/ingest/intake"
 	"penstock/node/sqs"
 )
 
 func queueOf(q sqs.Queue) queue.Queue { return queue.Queue{Name: q.Name, Ref: q.Ref} }
 
-// Send implements sqs.Messages, with the limits of a producer's request.
-func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event) ([]sqs.Sent, error) {
+// Send implements sqs.Messages. Queue has admitted the request.
+func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event, malformed int) ([]sqs.Sent, error) {
 	ctx, err := c.granted(ctx, needProducer, q.Channel.Name)
 	if err != nil {
 		return nil, err
 	}
-	producers := ingestAPI{c.backend}
-	held, ok := c.deps.Ingest.Producers.Enter(c.actor.Name)
-	if !ok {
-		return nil, c.refuse(producers.overloaded())
-	}
-	defer held.Leave()
-	cores.Exempt(ctx)
-	bytes, ok := held.Keep(ctx, events)
-	if !ok {
-		return nil, c.refuse(producers.overloaded())
-	}
-	if err := c.deps.Access.Sources(c.actor, q.Channel.Name).Check(nil, events); err != nil {
-		return nil, c.refuse(notAllowed(err))
-	}
-	if err := c.charge(len(events), bytes); err != nil {
-		return nil, err
-	}
-	if err := cores.Spend(ctx, int(bytes)); err != nil {
-		return nil, c.refuse(busy(err))
-	}
-	return c.enqueue(ctx, q, events)
-}
-
-// enqueue commits the events together. One that breaks the channel's rules fails alone.
-func (c *sqsCall) enqueue(ctx context.Context, q sqs.Queue, events []event.Event) ([]sqs.Sent, error) {
 	ch := fsm.ChannelInfo{Name: q.Channel.Name, Index: q.Ref.ChannelIndex, Version: q.Version, Spec: *q.Channel}
-	if len(events) == 0 {
-		return nil, nil
-	}
-	receipt, err := c.deps.Ingest.Enqueue(ctx, ch, events, intake.FollowSpec)
-	if v, invalid := errors.AsType[*intake.Violation](err); invalid {
-		refusal := c.refuse(newProblem(http.StatusBadRequest, apitype.KindBadEvent, "channel "+ch.Name+" refuses the message", v.Field+": "+v.Reason))
-		others, err := c.enqueue(ctx, q, slices.Delete(events, v.Ordinal, v.Ordinal+1))
-		if err != nil {
-			return nil, err
-		}
-		return slices.Insert(others, v.Ordinal, sqs.Sent{Refusal: refusal}), nil
-	}
+	receipt, invalid, err := c.send.Enqueue(ctx, ch, events, malformed)
 	if err != nil {
-		return nil, c.refuse(c.ingestProblem(err))
+		return nil, c.ingestError(err)
 	}
 	sent := make([]sqs.Sent, len(events))
+	committed := 0
 	for i := range sent {
-		at := receipt.Position(i)
+		if invalid != nil && invalid[i] != nil {
+			sent[i].Refusal = c.violationError(ch.Name, invalid[i])
+			continue
+		}
+		at := receipt.Position(committed)
 		sent[i] = sqs.Sent{ID: c.deps.Machine.MessageID(at), Position: at}
+		committed++
 	}
 	return sent, nil
-}
-
-func (c *sqsCall) charge(events int, bytes int64) error {
-	return c.refuse(quotaProblem(c.deps.Access.Charge(c.actor, int64(events), bytes)))
 }
 
 // Receive implements sqs.Messages. It has its own deadlines, and ends early if the client leaves or the node drains.
@@ -97,7 +59,7 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	}
 	got, err := c.deps.Queues.Receive(ctx, queueOf(q), queue.Poll{
 		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: lease}, Wait: wait, Within: c.timeout(),
-		Admit: func() error { return cmp.Or(c.charge(0, 0), c.roomForAnswer()) },
+		Admit: func() error { return cmp.Or(quotaError(c.deps.Access.Charge(c.actor, 0, 0)), c.roomForAnswer()) },
 	})
 	if len(got) == 0 {
 		return nil, c.queueError(q, err)
@@ -180,7 +142,7 @@ func (c *sqsCall) chargeExtensions(all []emit.Settlement) error {
 	if !slices.ContainsFunc(all, func(s emit.Settlement) bool { return !s.Acknowledge && s.Lease > 0 }) {
 		return nil
 	}
-	return c.refuse(quotaProblem(c.deps.Access.ChargeOnCredit(c.actor, int64(len(all)), extensionCredit)))
+	return quotaError(c.deps.Access.ChargeOnCredit(c.actor, int64(len(all)), extensionCredit))
 }
 
 // Count implements sqs.Messages.
@@ -197,7 +159,7 @@ func (c *sqsCall) queueError(q sqs.Queue, err error) error {
 	case errors.Is(err, emit.ErrTooManyLeases):
 		return sqs.OverLimit.Errorf("%v; acknowledge some, or raise dead_letter.max_open", err)
 	case errors.Is(err, peer.ErrForbidden):
-		return c.refuse(notAllowed(err))
+		return c.denied(err)
 	}
 	return err
 }

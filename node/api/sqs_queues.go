@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 
+	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/fsm/command"
+	"penstock/internal/cores"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
+	"penstock/node/ingest"
 	"penstock/node/sqs"
 )
 
@@ -20,12 +22,12 @@ var (
 )
 
 // Queue implements sqs.Directory. Traffic takes this node's state if that has the queue. A caller without the role gets
-// the same answer whether the queue exists or not.
+// the same answer whether the queue exists or not. A send enters ingest here, as soon as its role is known.
 func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queue, error) {
 	q, ok := c.localQueue(name)
 	if !ok || use != sqs.ToSend && use != sqs.ToWork {
-		if prob := c.readIndex(ctx); prob != nil {
-			return q, c.refuse(prob)
+		if err := c.catchUp(ctx); err != nil {
+			return q, err
 		}
 		q, ok = c.localQueue(name)
 	}
@@ -38,12 +40,27 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 		if use == sqs.ToPurge {
 			c.auditForbidden(ctx, c.act(actionPurge, q.Channel.Name))
 		}
-		return q, c.refuse(notAllowed(fmt.Errorf("%s needs %s, or there is no queue %s", c.actor.Name, lacking, name)))
+		return q, c.denied(fmt.Errorf("%w: %s needs %s, or there is no queue %s", access.ErrForbidden, c.actor.Name, lacking, name))
+	}
+	if use == sqs.ToSend {
+		var err error
+		if c.send, err = c.deps.Ingest.Enter(ctx, ingest.Producer{Actor: c.actor, Access: c.deps.Access}); err != nil {
+			return q, c.ingestError(err)
+		}
 	}
 	if !ok {
 		return q, sqs.NoQueue.Errorf("there is no queue %s", name)
 	}
 	return q, nil
+}
+
+// catchUp waits until this node has applied everything that was committed before the call.
+func (c *sqsCall) catchUp(ctx context.Context) error {
+	cores.Leave(ctx)
+	if _, err := c.deps.Cluster.ReadIndex(ctx); err != nil {
+		return c.readIndexError(err)
+	}
+	return nil
 }
 
 // lacks names the role that the caller needs for a use, or returns "".
@@ -76,7 +93,13 @@ func (c *sqsCall) localQueue(name string) (sqs.Queue, bool) {
 
 // Queues implements sqs.Directory.
 func (c *sqsCall) Queues(ctx context.Context) (all []sqs.Queue, _ error) {
-	if err := cmp.Or(c.refuse(c.readIndex(ctx)), c.refuse(waitForCore(ctx)), c.roomForAnswer()); err != nil {
+	if err := c.catchUp(ctx); err != nil {
+		return nil, err
+	}
+	if err := cores.Step(ctx); err != nil {
+		return nil, c.noCore(err)
+	}
+	if err := c.roomForAnswer(); err != nil {
 		return nil, err
 	}
 	for _, name := range c.deps.Machine.QueueNames() {
@@ -95,7 +118,7 @@ func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (con
 		grant, err = c.deps.Access.Grant(c.actor, need, on)
 	}
 	if err != nil {
-		return ctx, c.refuse(notAllowed(err))
+		return ctx, c.denied(err)
 	}
 	return peer.WithGrant(ctx, grant), nil
 }
@@ -124,14 +147,14 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64) e
 	}
 	cmd := command.ChannelPut{Spec: want.Canonical(), IfVersion: cmp.Or(version, command.IfAbsent)}
 	if prob := c.requireEnabled(cmd, "queue not created"); prob != nil {
-		return c.refuse(prob)
+		return c.actError(prob)
 	}
 	act.Changes = spec.AuditedChanges(specOf(have), want)
 	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, act, want, false, cmd)
-	if prob != nil && prob.Status == http.StatusPreconditionFailed {
+	if prob != nil && prob.kind() == apitype.KindPrecondition {
 		return sqs.ErrChanged
 	}
-	return c.refuse(prob)
+	return c.actError(prob)
 }
 
 // Delete implements sqs.Directory.
@@ -144,7 +167,7 @@ func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 		return err
 	}
 	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, act, &spec.Channel{Name: name}, true, command.ChannelDelete{Name: name, Discard: true})
-	return c.refuse(prob)
+	return c.actError(prob)
 }
 
 // Purge implements sqs.Messages.
@@ -155,5 +178,5 @@ func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
 	}
 	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
 	_, prob := c.purge(ctx, c.act(actionPurge, e.Channel+"/"+e.Emitter), e)
-	return c.refuse(prob)
+	return c.actError(prob)
 }

@@ -90,7 +90,7 @@ func TestEventsOfAPaddedBodyDoNotPointIntoTheBufferThatIsGivenBack(t *testing.T)
 	require.NoError(t, err)
 	buffer = append(buffer, "ab"...)
 	events := []event.Event{{Data: buffer[:1]}, {Data: buffer[1:]}}
-	charged, ok := r.Keep(t.Context(), events)
+	charged, ok := r.keep(t.Context(), events)
 	require.True(t, ok)
 	copy(buffer, "xx") // as the next request would
 	require.Equal(t, "ab", string(events[0].Data)+string(events[1].Data))
@@ -106,7 +106,7 @@ func TestACallerIsChargedForEveryByteThatItSent(t *testing.T) {
 	defer r.Leave()
 	_, err := io.ReadAll(r.Body(t.Context(), strings.NewReader(strings.Repeat(" ", 5000))))
 	require.NoError(t, err)
-	charged, _ := r.Keep(t.Context(), nil)
+	charged, _ := r.keep(t.Context(), nil)
 	require.EqualValues(t, 5000, charged)
 }
 

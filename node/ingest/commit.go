@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"penstock/cluster"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -49,7 +48,6 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	defer func() { span.End(r.RequestResult, err) }()
 	checked, poison, err := s.check(ctx, ch, events, policy)
 	if err != nil {
-		s.CountRejected(len(events))
 		return Receipt{}, err
 	}
 	cmd, err := s.encode(command.EncodeRequest(nil), ch, offset, checked, poison)
@@ -58,7 +56,6 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	}
 	bytes := int64(len(cmd))
 	if err := s.takeRoom(ch, bytes); err != nil {
-		s.CountRejected(len(events))
 		return Receipt{}, err
 	}
 	defer s.returnRoom(ch, bytes)
@@ -66,17 +63,11 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	span.Commit()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
-		if failed := new(cluster.ProposeError); !errors.As(err, &failed) || failed.Outcome == cluster.Unknown {
-			s.events.unknown.Add(float64(len(events)))
-		}
 		return Receipt{}, &Error{NoResult, err}
 	}
 	if result.Status != command.OK {
 		return Receipt{}, s.refusal(ch.Name, result.Status)
 	}
-	s.events.accepted.Add(float64(result.Accepted))
-	s.events.duplicate.Add(float64(result.Duplicates))
-	s.events.poisoned.Add(float64(result.Poisoned))
 	return Receipt{result, checked, poison}, nil
 }
 
@@ -96,6 +87,14 @@ func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 		return nil, nil, &Error{OutOfTime, err}
 	}
 	return nil, nil, refuse(OutOfTime, "the deadline passed while the events were checked")
+}
+
+// spend waits for a core if the request's work has grown too large to do without one.
+func spend(ctx context.Context, bytes int64) error {
+	if err := cores.Spend(ctx, int(bytes)); err != nil {
+		return &Error{Busy, err}
+	}
+	return nil
 }
 
 // encode appends the events to the start of a command, to avoid copying megabytes of payload.

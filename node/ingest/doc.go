@@ -1,16 +1,25 @@
-// Package ingest is the one way by which events enter the log. Producers, inbound webhooks and sources all use its
-// [Service]. It knows no HTTP, tokens or quotas.
+// Package ingest is the one way by which events enter the log. The HTTP port, the SQS port, inbound webhooks and sources
+// all use its [Service]. It knows no protocol: an entrance authenticates and parses, and converts each [Error] for its
+// clients.
 //
-// A request takes these steps:
+// A [Request] takes these steps, in this order (request.go):
 //
-//  1. [Admission] reserves its memory, or refuses it at once (admission.go).
-//  2. Package intake checks its events against the channel's spec.
-//  3. The disk, the log and the channel's backlog must have room (capacity.go).
-//  4. The events are encoded and committed, all or none (commit.go).
+//  1. It enters. Its producer must be within its quota, and [Admission] must have room. Its work on the CPU is then
+//     exempt from the limit on floods. The entrance now parses the body.
+//  2. Its events are kept: the reservation changes from the parser's buffers to the events.
+//  3. The sources of the events must be those of the producer.
+//  4. The producer's quota is charged.
+//  5. Package intake checks the events against the channel's spec.
+//  6. The disk, the log and the channel's backlog must have room (capacity.go).
+//  7. The events are encoded and committed, all or none (commit.go).
+//  8. Each event is counted once, whichever step has rejected it (metrics.go).
 //
-// Step 2 uses this node's copy of the spec, which may be out of date. So the command carries the spec's version. If
-// the state machine refuses it as stale, the service catches up and begins again at step 2.
+// An inbound webhook has a signature instead of a credential, which is verified after step 1. So it has no sources and no
+// quota. It is never exempt, because whoever has seen it can send it again.
 //
-// A source takes only steps 2 and 3 and the encoding here. It commits by itself, because its commands form a chain
+// Step 5 uses this node's copy of the spec, which may be out of date. So the command carries the spec's version. If
+// the state machine rejects it as stale, the service catches up and begins again at step 5.
+//
+// A source takes only steps 5 and 6 and the encoding here. It commits by itself, because its commands form a chain
 // and it never gives up (package source).
 package ingest

@@ -3,6 +3,8 @@ package ingest
 import (
 	"errors"
 	"fmt"
+
+	"penstock/cluster"
 )
 
 // Error is the type of every error that a Service returns. Nothing was committed, unless the reason is NoResult.
@@ -33,6 +35,7 @@ type Reason uint8
 const (
 	Invalid        Reason = iota + 1 // an event violates the spec; Err is an *intake.Violation
 	Unencodable                      // the events do not fit the log's format; Err is from event.EncodeRequest
+	WrongSource                      // the producer may not use a source; Err wraps access.ErrForbidden
 	BadSignature                     // no secret of the channel verifies an inbound webhook
 	NoChannel                        // the channel does not exist, or takes no inbound webhooks
 	OffsetOwned                      // the offset belongs to one of the channel's sources
@@ -40,6 +43,8 @@ const (
 	BadSchema                        // this node cannot compile the channel's schema
 	Refused                          // the state machine gave an unexpected status
 
+	OverQuota      // the producer has used up its quota; Err is an *access.OverQuota
+	NoRoom         // the running requests have reached a limit of Config, or the caller's share of it
 	Busy           // no core became free before the deadline
 	OutOfTime      // the deadline passed during the checks
 	StorageFull    // the disk or the log has no room
@@ -59,6 +64,12 @@ func ReasonOf(err error) Reason {
 		return e.Reason
 	}
 	return NoResult
+}
+
+// MayBeCommitted reports whether the events of a request that failed with err may be in the log all the same.
+func MayBeCommitted(err error) bool {
+	failed, known := errors.AsType[*cluster.ProposeError](err)
+	return ReasonOf(err) == NoResult && (!known || failed.Outcome == cluster.Unknown)
 }
 
 func refuse(reason Reason, format string, args ...any) error {

@@ -1,11 +1,34 @@
 package ingest
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/fsm/command"
+)
 
 // eventCounters count the events of producers and inbound webhooks, by result. Sources have counters of their own.
 type eventCounters struct {
 	accepted, duplicate, poisoned, rejected, unknown prometheus.Counter
 }
+
+// unreadRequest is the number of events for which a request counts if it is rejected before its events are known.
+const unreadRequest = 1
+
+// count adds the events of a request that has ended with result or err.
+func (c *eventCounters) count(events int, result *command.RequestResult, err error) {
+	switch {
+	case err == nil:
+		c.accepted.Add(float64(result.Accepted))
+		c.duplicate.Add(float64(result.Duplicates))
+		c.poisoned.Add(float64(result.Poisoned))
+	case MayBeCommitted(err):
+		c.unknown.Add(float64(events))
+	default:
+		c.countRejected(events)
+	}
+}
+
+func (c *eventCounters) countRejected(events int) { c.rejected.Add(float64(events)) }
 
 func registerMetrics(reg prometheus.Registerer, producers *Admission) eventCounters {
 	events := prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -13,7 +13,18 @@ import (
 // Accept commits all events of a producer's request, or none. It returns nil only after an fsync on a majority (P1).
 // ch is the channel for which the caller has parsed the events, and offset may be nil. A request that would change
 // nothing is not proposed, and gets the applied index.
-func (s *Service) Accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event) (Receipt, error) {
+func (r *Request) Accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event) (Receipt, error) {
+	var receipt Receipt
+	_, err := r.admit(ctx, ch.Name, offset, events, 0)
+	if err == nil {
+		receipt, err = r.service.accept(ctx, ch, offset, events)
+	}
+	r.service.events.count(len(events), &receipt.RequestResult, err)
+	return receipt, err
+}
+
+// accept commits admitted events under the latest spec.
+func (s *Service) accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event) (Receipt, error) {
 	if len(events) == 0 {
 		if same, err := s.sameOffset(ctx, ch.Name, offset); same || err != nil {
 			index, _ := s.deps.Machine.Applied()

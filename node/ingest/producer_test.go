@@ -35,9 +35,9 @@ func TestARequestIsSkippedOnlyIfItHasNoEventsAndMovesNoPartOfAnOffset(t *testing
 		"a new source":        {offsetAt("t", "p", 5, 5, false), nil, true},
 	} {
 		s, bed, ch := newService(t)
-		first, err := s.Accept(t.Context(), ch, offsetAt("s", "p", 5, 5, false), nil)
+		first, err := s.accept(t.Context(), ch, offsetAt("s", "p", 5, 5, false), nil)
 		require.NoError(t, err)
-		got, err := s.Accept(t.Context(), ch, c.offset, c.events)
+		got, err := s.accept(t.Context(), ch, c.offset, c.events)
 		require.NoError(t, err, name)
 		require.Equal(t, bed.Applied(), got.Index, name)
 		require.Equal(t, c.proposed, got.Index > first.Index, name)
@@ -73,10 +73,10 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 	} {
 		s, bed, ch := newService(t)
 		offset := offsetAt("s", "p", 5, 5, false)
-		_, err := s.Accept(t.Context(), ch, offset, nil)
+		_, err := s.accept(t.Context(), ch, offset, nil)
 		require.NoError(t, err)
 		s.deps.Cluster = lagging{bed, func() { c.change(bed) }}
-		_, err = s.Accept(t.Context(), ch, offset, nil)
+		_, err = s.accept(t.Context(), ch, offset, nil)
 		require.Equal(t, c.want, ReasonOf(err), "%s: %v", name, err)
 	}
 }
@@ -86,13 +86,13 @@ func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRefuses(t *testing.
 	c := orders
 	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullReject}
 	ch := bed.Put(c)
-	_, err := s.Accept(t.Context(), ch, offsetAt("in", "p", 1, 1, false), oneEvent)
+	_, err := s.accept(t.Context(), ch, offsetAt("in", "p", 1, 1, false), oneEvent)
 	require.Equal(t, OffsetOwned, ReasonOf(err), err)
 	bed.Send(c.Name, "first")
-	_, err = s.Accept(t.Context(), ch, nil, oneEvent)
+	_, err = s.accept(t.Context(), ch, nil, oneEvent)
 	require.Equal(t, DedupFull, ReasonOf(err), err)
 	bed.Commit(command.ChannelDelete{Name: c.Name, Discard: true})
-	_, err = s.Accept(t.Context(), ch, nil, oneEvent)
+	_, err = s.accept(t.Context(), ch, nil, oneEvent)
 	require.Equal(t, NoChannel, ReasonOf(err), err)
 	require.Zero(t, s.inFlight.all)
 }
@@ -108,12 +108,12 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 		ID: "made", ServerID: true, Source: "/s", Type: "t", DataContentType: "application/json", DataKind: event.DataJSON, Data: []byte(`{"a":1,"b":2}`),
 	}}
 	offset := offsetAt("s", "p", 5, 5, false)
-	first, err := s.Accept(t.Context(), old, offset, events)
+	first, err := s.accept(t.Context(), old, offset, events)
 	require.NoError(t, err)
 	require.False(t, first.Events[0].ServerID)
 	stored, _ := bed.Machine.Offset(c.Name, "s", "p")
 	require.Equal(t, offset.SourceOffset, stored)
-	again, err := s.Accept(t.Context(), now, nil, events)
+	again, err := s.accept(t.Context(), now, nil, events)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, again.Duplicates)
 }
@@ -122,7 +122,7 @@ func TestAProposalWithoutAResultIsNotRepeatedAndGivesItsRoomBack(t *testing.T) {
 	s, bed, ch := newService(t)
 	before := bed.Applied()
 	bed.AfterPropose = func([]byte) error { return errors.New("lost") }
-	_, err := s.Accept(t.Context(), ch, nil, oneEvent)
+	_, err := s.accept(t.Context(), ch, nil, oneEvent)
 	require.Equal(t, NoResult, ReasonOf(err))
 	require.Equal(t, before+1, bed.Applied())
 	require.Zero(t, s.inFlight.all)
@@ -141,7 +141,7 @@ func TestAFullDiskOrLogStopsProducersAndSources(t *testing.T) {
 	} {
 		s, _, ch := newService(t)
 		s.deps.Log = stats
-		_, err := s.Accept(t.Context(), ch, nil, oneEvent)
+		_, err := s.accept(t.Context(), ch, nil, oneEvent)
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
 		_, err = s.EncodeRecords(t.Context(), nil, ch, oneEvent)
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
@@ -177,7 +177,7 @@ func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRefused(t *testing
 	c.Types = []string{"t"}
 	ch := bed.Put(c)
 	records := []event.Event{oneEvent[0], {ID: "b", Source: "/s", Type: "other"}}
-	_, err := s.Accept(t.Context(), ch, nil, records)
+	_, err := s.accept(t.Context(), ch, nil, records)
 	require.Equal(t, Invalid, ReasonOf(err))
 	cmd, err := s.EncodeRecords(t.Context(), command.EncodeRequest(nil), ch, records)
 	require.NoError(t, err)
@@ -191,15 +191,15 @@ func TestARequestThatCannotBeCheckedOrEncodedSaysWhyAndCommitsNothing(t *testing
 	s, bed, ch := newService(t)
 	before, broken := bed.Applied(), ch
 	broken.Spec.Schema = spec.RawJSON(`{"type":7}`)
-	_, err := s.Accept(t.Context(), broken, nil, oneEvent)
+	_, err := s.accept(t.Context(), broken, nil, oneEvent)
 	require.Equal(t, BadSchema, ReasonOf(err), err)
 	_, err = s.EncodeRecords(t.Context(), nil, broken, oneEvent)
 	require.Equal(t, BadSchema, ReasonOf(err), err)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = s.Accept(ended, ch, nil, oneEvent)
+	_, err = s.accept(ended, ch, nil, oneEvent)
 	require.Equal(t, OutOfTime, ReasonOf(err), err)
-	_, err = s.Accept(t.Context(), ch, offsetAt("s", string(make([]byte, event.MaxOffsetNameBytes+1)), 1, 1, false), oneEvent)
+	_, err = s.accept(t.Context(), ch, offsetAt("s", string(make([]byte, event.MaxOffsetNameBytes+1)), 1, 1, false), oneEvent)
 	require.Equal(t, Unencodable, ReasonOf(err), err)
 	require.Equal(t, before, bed.Applied())
 }

@@ -2,6 +2,7 @@ package ingest
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"penstock/event"
@@ -10,9 +11,61 @@ import (
 	"penstock/node/ingest/intake"
 )
 
-// Enqueue is Accept for one or more events that are addressed to the same queue. It fails with NoChannel if that queue is
-// gone or draining, because no emitter would then get them.
-func (s *Service) Enqueue(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) (Receipt, error) {
+// Enqueue is Accept for events that are addressed to the same queue. The entrance has parsed them without Body, and has
+// left out that many malformed ones. Enqueue may overwrite the elements of events.
+//
+// An event that violates the channel's spec fails alone. invalid then has its violation at its index, and the receipt
+// describes only the other events. Otherwise invalid is nil.
+func (r *Request) Enqueue(
+	ctx context.Context, ch fsm.ChannelInfo, events []event.Event, malformed int,
+) (receipt Receipt, invalid []*intake.Violation, err error) {
+	bytes, err := r.admit(ctx, ch.Name, nil, events, malformed)
+	if err == nil {
+		err = spend(ctx, bytes)
+	}
+	if err == nil {
+		receipt, invalid, err = r.service.enqueueValid(ctx, ch, events)
+	}
+	violations := 0
+	for _, v := range invalid {
+		if v != nil {
+			violations++
+		}
+	}
+	if failedAlone := malformed + violations; failedAlone > 0 {
+		r.service.events.countRejected(failedAlone)
+	}
+	r.service.events.count(len(events)-violations, &receipt.RequestResult, err)
+	return receipt, invalid, err
+}
+
+// enqueueValid leaves out one invalid event after the other, and commits the rest together.
+func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events []event.Event) (Receipt, []*intake.Violation, error) {
+	var invalid []*intake.Violation
+	for len(events) > 0 {
+		receipt, err := s.enqueue(ctx, ch, events, intake.FollowSpec)
+		v, violates := errors.AsType[*intake.Violation](err)
+		if !violates {
+			return receipt, invalid, err
+		}
+		if invalid == nil {
+			invalid = make([]*intake.Violation, len(events))
+		}
+		index := v.Ordinal
+		for i := 0; i <= index; i++ { // the ordinal ignores the events that were left out before
+			if invalid[i] != nil {
+				index++
+			}
+		}
+		invalid[index] = v
+		events = slices.Delete(events, v.Ordinal, v.Ordinal+1)
+	}
+	return Receipt{}, invalid, nil
+}
+
+// enqueue commits one or more events under the latest spec. It fails with NoChannel if their queue is gone or draining,
+// because no emitter would then get them.
+func (s *Service) enqueue(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) (Receipt, error) {
 	to := events[0].Addressee()
 	latest := func() (fsm.ChannelInfo, error) { return s.latestChannel(ctx, ch.Name) }
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
@@ -29,7 +82,8 @@ func (s *Service) Enqueue(ctx context.Context, ch fsm.ChannelInfo, events []even
 
 // Copy implements queue.Deps.Append.
 func (s *Service) Copy(ctx context.Context, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
-	r, err := s.Enqueue(ctx, ch, copies, intake.Unchecked)
+	r, err := s.enqueue(ctx, ch, copies, intake.Unchecked)
+	s.events.count(len(copies), &r.RequestResult, err)
 	return r.Position(0), err
 }
 

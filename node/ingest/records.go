@@ -19,8 +19,8 @@ func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelI
 	}
 	ctx = cores.Begin(ctx, s.deps.Cores, "sources of "+ch.Name)
 	defer cores.Leave(ctx)
-	if err := cores.Spend(ctx, int(bytes)); err != nil {
-		return nil, &Error{Busy, err}
+	if err := spend(ctx, bytes); err != nil {
+		return nil, err
 	}
 	checked, poison, err := s.check(ctx, ch, records, intake.KeepInvalid)
 	if err != nil {

@@ -30,8 +30,8 @@ const (
 	bufferExtra = 32 << 10
 )
 
-// BodyBytes is a lower bound for the uncompressed size of the body. Call it right after parsing.
-func (r *Reservation) BodyBytes() int64 { return max(r.read, (r.bytes-bufferExtra)/bufferRatio) }
+// bodyBytes is a lower bound for the uncompressed size of the body. Call it right after parsing.
+func (r *Reservation) bodyBytes() int64 { return max(r.read, (r.bytes-bufferExtra)/bufferRatio) }
 
 // Resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the share, and
 // the node's only body may exceed the limit, because a retry would not help.
@@ -52,14 +52,14 @@ func (r *Reservation) Resize(size int64) bool {
 	return true
 }
 
-// Raise is Resize, but never lowers the reservation.
-func (r *Reservation) Raise(size int64) bool { return r.Resize(max(size, r.bytes)) }
+// raise is Resize, but never lowers the reservation.
+func (r *Reservation) raise(size int64) bool { return r.Resize(max(size, r.bytes)) }
 
-// Keep changes the reservation from the parser's buffers to the parsed events and the buffer that they keep alive. It
+// keep changes the reservation from the parser's buffers to the parsed events and the buffer that they keep alive. It
 // returns the bytes to charge to the caller's quota, and reports whether the events fit.
-func (r *Reservation) Keep(ctx context.Context, events []event.Event) (charged int64, ok bool) {
+func (r *Reservation) keep(ctx context.Context, events []event.Event) (charged int64, ok bool) {
 	size := bytesOf(events)
-	charged = max(size, r.BodyBytes())
+	charged = max(size, r.bodyBytes())
 	if r.bytes > bufferRatio*size+bufferExtra {
 		// The body is mostly white space. The events' data would keep all of it in memory, uncounted.
 		cores.Wasted(ctx)

@@ -96,8 +96,12 @@ func (s *Service) Config() Config { return *s.cfg.Load() }
 // Limits returns the current limits for parsing a request or a record.
 func (s *Service) Limits() event.Limits { return s.cfg.Load().Limits }
 
-// CountRejected counts events that the caller has refused before they reached the service.
-func (s *Service) CountRejected(events int) { s.events.rejected.Add(float64(events)) }
+// NoRoomError returns an error with the reason NoRoom, which names the limits. An entrance shows it for ErrNoRoom.
+func (s *Service) NoRoomError() error {
+	cfg := s.cfg.Load()
+	return refuse(NoRoom, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its share",
+		cfg.InFlight, cfg.InFlightBytes)
+}
 
 // Cause returns the reason why a stored event is invalid under the channel's present spec, or nil if it is valid.
 func (s *Service) Cause(ctx context.Context, ch fsm.ChannelInfo, e event.Event) (*intake.Violation, error) {

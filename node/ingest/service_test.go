@@ -16,6 +16,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
+	"penstock/node/access"
 	"penstock/node/internal/testbed"
 )
 
@@ -39,7 +40,7 @@ func TestAcceptChecksEventsAgainAfterTheSpecHasChanged(t *testing.T) {
 	stricter := orders
 	stricter.Types = []string{"other"}
 	bed.Put(stricter)
-	_, err := s.Accept(t.Context(), old, nil, oneEvent)
+	_, err := s.accept(t.Context(), old, nil, oneEvent)
 	require.Equal(t, Invalid, ReasonOf(err), err)
 }
 
@@ -56,7 +57,7 @@ func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
 		changed.IDFrom = c.after
 		bed.Put(changed)
 
-		_, err := s.Accept(t.Context(), old, nil, oneEvent)
+		_, err := s.accept(t.Context(), old, nil, oneEvent)
 		if c.refused {
 			require.Equal(t, SpecChanged, ReasonOf(err), "%+v: %v", c, err)
 		}
@@ -67,22 +68,28 @@ func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
 
 func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
 	s, bed, ch := newService(t)
+	open, err := access.Open(access.Config{})
+	require.NoError(t, err)
 	for _, cause := range []error{
 		&cluster.ProposeError{Outcome: cluster.NotCommitted}, &cluster.ProposeError{Outcome: cluster.Unknown}, errors.New("other"),
 	} {
 		bed.BeforePropose = func(context.Context, []byte) error { return cause }
-		_, err := s.Accept(t.Context(), ch, nil, oneEvent)
+		request, err := s.Enter(t.Context(), Producer{Access: open})
+		require.NoError(t, err)
+		_, err = request.Accept(t.Context(), ch, nil, oneEvent)
+		request.Leave()
 		require.Equal(t, NoResult, ReasonOf(err))
 		require.ErrorIs(t, err, cause)
 	}
 	require.EqualValues(t, 2, testutil.ToFloat64(s.events.unknown))
+	require.EqualValues(t, 1, testutil.ToFloat64(s.events.rejected))
 }
 
 func TestAcceptReportsDuplicates(t *testing.T) {
 	s, _, ch := newService(t)
-	first, err := s.Accept(t.Context(), ch, nil, oneEvent)
+	first, err := s.accept(t.Context(), ch, nil, oneEvent)
 	require.NoError(t, err)
-	again, err := s.Accept(t.Context(), ch, nil, oneEvent)
+	again, err := s.accept(t.Context(), ch, nil, oneEvent)
 	require.NoError(t, err)
 	require.Equal(t, command.OK, again.Status)
 	require.EqualValues(t, 1, first.Accepted)

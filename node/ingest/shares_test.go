@@ -27,18 +27,18 @@ func TestSec03OnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
 	bed.Fail("evil", 875)
 	poison := []event.Event{{ID: "p", Source: "/s", Type: "t", DataSchema: "urn:v:2"}}
 
-	_, err := s.Accept(t.Context(), evil, nil, poison)
+	_, err := s.accept(t.Context(), evil, nil, poison)
 	require.Equal(t, ShareFull, ReasonOf(err))
 	require.Regexp(t, "channel evil .* 875 of 1000.*discard.*dead_letter.max_open", err)
-	_, err = s.Accept(t.Context(), evil, nil, append(oneEvent[:1:1], poison...))
+	_, err = s.accept(t.Context(), evil, nil, append(oneEvent[:1:1], poison...))
 	var named *PoisonError
 	require.ErrorAs(t, err, &named)
 	require.Equal(t, 1, named.Ordinal)
 	_, err = s.EncodeRecords(t.Context(), nil, evil, poison)
 	require.Equal(t, ShareFull, ReasonOf(err), "a source waits")
-	_, err = s.Accept(t.Context(), evil, nil, oneEvent)
+	_, err = s.accept(t.Context(), evil, nil, oneEvent)
 	require.NoError(t, err, "a valid event")
-	_, err = s.Accept(t.Context(), honest, nil, poison)
+	_, err = s.accept(t.Context(), honest, nil, poison)
 	require.NoError(t, err, "another channel")
 }
 
@@ -76,9 +76,9 @@ func TestSec21RequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {
 			bed.Commit(command.Request{Body: body})
 		}
 		s.deps.Log = usedLog(970 << 10)
-		_, err = s.Accept(t.Context(), evil, nil, oneEvent)
+		_, err = s.accept(t.Context(), evil, nil, oneEvent)
 		require.ErrorContains(t, err, "channel evil has its share of the log", name)
-		_, err = s.Accept(t.Context(), honest, nil, oneEvent)
+		_, err = s.accept(t.Context(), honest, nil, oneEvent)
 		require.NoError(t, err, name)
 	}
 }
@@ -91,15 +91,15 @@ func TestSec21RequestsInFlightCannotTakeTheReserve(t *testing.T) {
 	bed.BeforePropose = func(ctx context.Context, cmd []byte) error { // sends the next request before this one is written
 		inFlight += len(cmd)
 		require.Less(t, inFlight, 30<<10, "three nodes with as many would fill half of the reserve")
-		if _, err := s.Accept(ctx, evil, nil, noData()); err != nil {
+		if _, err := s.accept(ctx, evil, nil, noData()); err != nil {
 			require.Equal(t, ShareFull, ReasonOf(err))
 			bed.BeforePropose = nil
-			_, err = s.Accept(ctx, honest, nil, oneEvent)
+			_, err = s.accept(ctx, honest, nil, oneEvent)
 			require.NoError(t, err)
 		}
 		return nil
 	}
-	_, err := s.Accept(t.Context(), evil, nil, noData())
+	_, err := s.accept(t.Context(), evil, nil, noData())
 	require.NoError(t, err)
 	require.Zero(t, s.inFlight.all)
 	require.Empty(t, s.inFlight.byChannel)
@@ -112,7 +112,7 @@ func TestF14ARequestCountsTheBufferThatItsEventsKeep(t *testing.T) {
 	defer r.Leave()
 	buffer, err := r.Body(t.Context(), nil).Grow(nil, 1<<20)
 	require.NoError(t, err)
-	_, ok := r.Keep(t.Context(), []event.Event{{Data: buffer[:256<<10]}})
+	_, ok := r.keep(t.Context(), []event.Event{{Data: buffer[:256<<10]}})
 	require.True(t, ok)
 	_, counted := a.Load()
 	require.EqualValues(t, 1<<20, counted)

@@ -54,49 +54,50 @@ func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 // AcceptWebhook verifies the signature of an inbound webhook, and commits its events, like Accept. ch is a result
 // of WebhookChannel. An invalid event becomes poison, because the sender would never correct it.
 //
-// If the webhook becomes several events, it calls reserve with their size. It returns ErrNoRoom if that reports false.
-func (s *Service) AcceptWebhook(
-	ctx context.Context, ch fsm.ChannelInfo, request inbound.Request, reserve func(bytes int64) bool,
-) (WebhookReceipt, error) {
+// If the webhook becomes several events, they may need more room. makeRoom is then called as in EnterWebhook.
+func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request inbound.Request, makeRoom func() bool) (WebhookReceipt, error) {
+	s := r.service
+	var events []event.Event // none before the signature is verified
 	latest := func() (fsm.ChannelInfo, error) { return s.latestWebhookChannel(ctx, ch.Name) }
-	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (r WebhookReceipt, err error) {
+	receipt, err := untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (receipt WebhookReceipt, err error) {
 		if err := s.verify(ctx, ch, request); err != nil { // for each try, because a new spec may have new secrets
-			return r, err
+			return receipt, err
 		}
-		r.Scheme = ch.Spec.Inbound.Scheme
+		receipt.Scheme = ch.Spec.Inbound.Scheme
 		message := request.Message(&ch.Spec)
 		if answer, ok := message.Challenge(); ok {
-			r.Challenge = &answer
-			return r, nil
+			receipt.Challenge = &answer
+			return receipt, nil
 		}
-		events := message.Events(s.Limits(), NewID)
+		events = message.Events(s.Limits(), NewID)
 		if len(events) == 0 { // an empty array
-			r.Index, _ = s.deps.Machine.Applied()
-			return r, nil
+			receipt.Index, _ = s.deps.Machine.Applied()
+			return receipt, nil
 		}
 		event.AddTrace(events, event.TraceOfHeader(request.Header))
-		if err := payForElements(ctx, events, reserve); err != nil {
-			return r, err
+		if err := r.keepElements(ctx, events, makeRoom); err != nil {
+			return receipt, err
 		}
-		r.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so a stranger causes none
-		return r, err
+		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so a stranger causes none
+		return receipt, err
 	})
+	s.events.count(len(events), &receipt.RequestResult, err)
+	return receipt, err
 }
 
-// payForElements takes memory and a core for the events of a split body. Thousands of short elements cost far more than
-// the size of the body suggests.
-func payForElements(ctx context.Context, events []event.Event, reserve func(bytes int64) bool) error {
+// keepElements takes memory and a core for the events of a split body. Thousands of short elements cost far more than
+// the size of the body suggests. The body stays reserved, because the next try verifies it again.
+func (r *Request) keepElements(ctx context.Context, events []event.Event, makeRoom func() bool) error {
 	if len(events) == 1 {
 		return nil
 	}
 	size := bytesOf(events)
-	if !reserve(size) {
-		return ErrNoRoom
+	for !r.room.raise(size) {
+		if !makeRoom() {
+			return r.service.NoRoomError()
+		}
 	}
-	if err := cores.Spend(ctx, int(size)); err != nil {
-		return &Error{Busy, err}
-	}
-	return nil
+	return spend(ctx, size)
 }
 
 // verify checks the signature. An unusable secret does not hinder the other one. But it may be the sender's, so a
@@ -106,8 +107,8 @@ func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inboun
 	if unusable != nil {
 		s.secretWarnings.Do(func() { s.deps.Logger.Warn("cannot use an inbound secret", "channel", ch.Name, "error", unusable) })
 	}
-	if err := cores.Spend(ctx, len(request.Body)+len(request.Compressed)); err != nil {
-		return &Error{Busy, err}
+	if err := spend(ctx, int64(len(request.Body)+len(request.Compressed))); err != nil {
+		return err
 	}
 	switch err := request.Verify(ch.Spec.Inbound, keys); {
 	case err == nil:

@@ -51,7 +51,10 @@ func TestAWebhookCommitsOnlyIfASecretOfTheLatestSpecVerifiesIt(t *testing.T) {
 		old := bed.Put(fromGitHub("RIGHT"))
 		bed.Put(fromGitHub(c.secrets...))
 
-		receipt, err := s.AcceptWebhook(t.Context(), old, request, nil)
+		entered, err := s.EnterWebhook("sender", nil)
+		require.NoError(t, err)
+		receipt, err := entered.AcceptWebhook(t.Context(), old, request, nil)
+		entered.Leave()
 		if c.want == 0 {
 			require.NoError(t, err, c.secrets)
 			require.EqualValues(t, 1, receipt.Poisoned, "the sender would never correct its type")

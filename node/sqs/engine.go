@@ -30,8 +30,9 @@ type Directory interface {
 
 // Messages works on a queue that was found for the matching use. A nil error means committed.
 type Messages interface {
-	// Send returns one result for each of at least one event.
-	Send(ctx context.Context, q Queue, events []event.Event) ([]Sent, error)
+	// Send returns one result for each event. The request had malformed more messages, which this package has
+	// rejected. So events may be empty.
+	Send(ctx context.Context, q Queue, events []event.Event, malformed int) ([]Sent, error)
 	Receive(ctx context.Context, q Queue, most int, lease, wait time.Duration) ([]Leased, error)
 	// Settle returns one result for each: nil, ErrHandle, ErrLeaseOver or ErrNotPending.
 	Settle(ctx context.Context, q Queue, all []Settlement) ([]error, error)

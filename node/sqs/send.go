@@ -35,11 +35,8 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 		r.MD5OfMessageSystemAttributes = m.MessageSystemAttributes.digest()
 		events, valid = append(events, c.eventOf(m, body, r)), append(valid, r)
 	}
-	if len(events) == 0 {
-		return results, nil
-	}
 	event.AddTrace(events, c.trace)
-	sent, err := c.engine.Send(ctx, c.queue, events)
+	sent, err := c.engine.Send(ctx, c.queue, events, len(entries)-len(events))
 	for i, s := range sent {
 		if valid[i].MessageID, valid[i].err = s.ID, s.Refusal; c.queue.FIFO() {
 			valid[i].SequenceNumber = sequenceNumber(s.Position)

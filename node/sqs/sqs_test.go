@@ -46,7 +46,7 @@ func (e *echo) Put(_ context.Context, c *spec.Channel, _ uint64) error {
 	return nil
 }
 
-func (e *echo) Send(_ context.Context, _ Queue, events []event.Event) ([]Sent, error) {
+func (e *echo) Send(_ context.Context, _ Queue, events []event.Event, _ int) ([]Sent, error) {
 	for _, one := range events {
 		_, err := event.ParseStructured(one.AppendStructured(nil)) // as a dead letter
 		require.NoError(e.t, err)

@@ -1,0 +1,99 @@
+package ingest
+
+import (
+	"context"
+	"io"
+
+	"penstock/event"
+	"penstock/internal/cores"
+	"penstock/node/access"
+)
+
+// Producer is a caller with a credential, whose role on the channel has been checked.
+type Producer struct {
+	Actor  access.Actor
+	Access *access.Authorizer // has the actor's sources and quota
+}
+
+// Request is one request of a producer or of a webhook's sender, from its admission to its response. An entrance gets
+// it from Enter or EnterWebhook, hands over its events in at most one call, and then calls Leave.
+//
+// A Request belongs to one goroutine, and must not be copied after its first use.
+type Request struct {
+	service  *Service
+	producer Producer // zero for a webhook
+	room     Reservation
+	// awaitsEvents is true until a producer's request has handed over its events.
+	awaitsEvents bool
+}
+
+// Enter admits a producer's request before its events are read, so that a flood costs the node no parsing. It fails
+// with OverQuota or NoRoom. After success the caller must call Leave.
+func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
+	if over := p.Access.Charge(p.Actor, 0, 0); over != nil {
+		s.events.countRejected(unreadRequest)
+		return Request{}, &Error{OverQuota, over}
+	}
+	room, ok := s.Producers.Enter(p.Actor.Name)
+	if !ok {
+		s.events.countRejected(unreadRequest)
+		return Request{}, s.NoRoomError()
+	}
+	cores.Exempt(ctx)
+	return Request{service: s, producer: p, room: room, awaitsEvents: true}, nil
+}
+
+// EnterWebhook is Enter for an inbound webhook from an address. While there is no room it calls makeRoom, and gives up
+// when that reports false. Anyone can send a webhook, so none is counted before its signature is verified.
+func (s *Service) EnterWebhook(address string, makeRoom func() bool) (Request, error) {
+	for {
+		if room, ok := s.Webhooks.Enter(address); ok {
+			return Request{service: s, room: room}, nil
+		}
+		if !makeRoom() {
+			return Request{}, s.NoRoomError()
+		}
+	}
+}
+
+// Body wraps the body of the request, so that its parser reserves memory and CPU time.
+func (r *Request) Body(ctx context.Context, body io.Reader) Body { return r.room.Body(ctx, body) }
+
+// RejectBody charges a producer for a body that could not be read or parsed.
+func (r *Request) RejectBody(ctx context.Context) {
+	cores.Wasted(ctx)
+	r.producer.Access.Charge(r.producer.Actor, unreadRequest, r.room.bodyBytes())
+}
+
+// admit keeps a producer's events in memory, checks their sources, and charges the quota. The quota also pays for the
+// malformed events, which the entrance has left out. admit returns the bytes that it has charged.
+func (r *Request) admit(ctx context.Context, channel string, offset *event.Offset, events []event.Event, malformed int) (int64, error) {
+	r.awaitsEvents = false
+	bytes, ok := r.room.keep(ctx, events)
+	if !ok {
+		return 0, r.service.NoRoomError()
+	}
+	p := &r.producer
+	forbidden := p.Access.Sources(p.Actor, channel).Check(offset, events)
+	// A wrong source is charged too. A request that only moves an offset counts as one event, because it costs a commit.
+	over := p.Access.Charge(p.Actor, int64(max(1, len(events)+malformed)), bytes)
+	switch {
+	case forbidden != nil:
+		return 0, &Error{WrongSource, forbidden}
+	case over != nil:
+		return 0, &Error{OverQuota, over}
+	}
+	return bytes, nil
+}
+
+// Leave ends the request. Its body, and so the data of its events, must not be used afterwards. If a producer's request
+// has handed over no events, its entrance has rejected it, and Leave counts that. Leave does nothing for the zero value.
+func (r *Request) Leave() {
+	if r.service == nil {
+		return
+	}
+	if r.awaitsEvents {
+		r.service.events.countRejected(unreadRequest)
+	}
+	r.room.Leave()
+}
