@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // serve answers each request with its protocol and its caller: plaintext, anonymous, or a certificate's name.
@@ -133,7 +133,7 @@ func TestHandshakesAreBoundedInCPUTimeAndSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, _ := newStore(t, newCA())
 		port := NewPort(Require, store)
-		port.cpu = cores.NewSlots(1, 1)
+		port.cpu = semaphore.NewFair(1, 1)
 		start := func(client func(net.Conn)) chan error {
 			near, far := net.Pipe()
 			done := make(chan error, 1)
@@ -155,10 +155,10 @@ func TestHandshakesAreBoundedInCPUTimeAndSize(t *testing.T) {
 		}
 		require.Zero(t, port.cpu.Held(), "a stalled handshake holds no CPU slot")
 
-		require.NoError(t, port.cpu.Enter(t.Context(), "another handshake"))
+		require.NoError(t, port.cpu.Acquire(t.Context(), "another handshake"))
 		waiting := start(honest)
 		require.Empty(t, waiting, "a handshake waits for a CPU slot")
-		port.cpu.Leave("another handshake")
+		port.cpu.Release("another handshake")
 		require.NoError(t, <-waiting)
 
 		// Records of 16 KiB, which begin a ClientHello of 60 KiB.

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"net"
 
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // maxHandshakeBytes leaves room for a long chain of RSA certificates. A usual client sends less than 4 KiB.
@@ -59,7 +59,7 @@ func (c *incoming) CloseWrite() error {
 // budget is the time, CPU and input that one handshake may use.
 type budget struct {
 	ctx    context.Context
-	cpu    *cores.Slots
+	cpu    *semaphore.Fair
 	source string
 	bytes  int
 	held   bool
@@ -75,7 +75,7 @@ func (b *budget) read(conn net.Conn, p []byte) (int, error) {
 		return 0, err
 	}
 	b.bytes -= n
-	if err := b.cpu.Enter(b.ctx, b.source); err != nil {
+	if err := b.cpu.Acquire(b.ctx, b.source); err != nil {
 		return 0, err
 	}
 	b.held = true
@@ -90,6 +90,6 @@ func (b *budget) read(conn net.Conn, p []byte) (int, error) {
 func (b *budget) release() {
 	if b.held {
 		b.held = false
-		b.cpu.Leave(b.source)
+		b.cpu.Release(b.source)
 	}
 }

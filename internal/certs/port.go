@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 	"penstock/internal/stranger"
 )
 
@@ -37,7 +37,7 @@ const recordHandshake = 0x16
 type Port struct {
 	mode      Mode
 	store     *Store
-	cpu       *cores.Slots
+	cpu       *semaphore.Fair
 	plaintext atomic.Uint64
 }
 
@@ -45,7 +45,7 @@ type Port struct {
 // Incoming handshakes get half of the cores, and source addresses take turns.
 func NewPort(mode Mode, store *Store) *Port {
 	n := max(1, runtime.GOMAXPROCS(0)/2)
-	return &Port{mode: mode, store: store, cpu: cores.NewSlots(n, n)}
+	return &Port{mode: mode, store: store, cpu: semaphore.NewFair(n, n)}
 }
 
 // Mode returns the port's mode. A nil port is Off.

@@ -11,6 +11,8 @@ package cores
 import (
 	"context"
 	"time"
+
+	"penstock/internal/semaphore"
 )
 
 const (
@@ -21,13 +23,16 @@ const (
 )
 
 // Cores holds the slots of one process. It is safe for concurrent use.
-type Cores struct{ slots, long *Slots }
+type Cores struct {
+	count       int
+	slots, long *semaphore.Fair
+}
 
 // New creates one slot per core. It adds half as many (at least one) for Long, so that uninterruptible work
 // never blocks the rest.
 func New(cores int) *Cores {
 	long := max(1, cores/2)
-	return &Cores{slots: NewSlots(cores, cores), long: NewSlots(long, long)}
+	return &Cores{count: cores, slots: semaphore.NewFair(cores, cores), long: semaphore.NewFair(long, long)}
 }
 
 // Busy returns the number of slots in use.
@@ -62,7 +67,7 @@ func workOf(ctx context.Context) *work {
 }
 
 // Spend accounts for n bytes of upcoming work. Once the total exceeds Free it waits for a slot, or returns
-// ErrNoSlot. A request that has a slot keeps it, so that it does not wait while holding large buffers.
+// semaphore.ErrNoSlot. A request that has a slot keeps it, so that it does not wait while holding large buffers.
 func Spend(ctx context.Context, n int) error {
 	w := workOf(ctx)
 	if w == nil {
@@ -102,11 +107,11 @@ func (w *work) step(ctx context.Context) error {
 		return nil
 	}
 	w.leave()
-	if err := w.of.slots.Enter(ctx, w.owner); err != nil {
+	if err := w.of.slots.Acquire(ctx, w.owner); err != nil {
 		return err
 	}
 	w.held, w.since = true, time.Now()
-	w.floods, w.yielded = w.of.slots.floods(w.owner), 0
+	w.floods, w.yielded = w.of.slots.Throttled(w.owner), 0
 	return nil
 }
 
@@ -122,7 +127,7 @@ func (w *work) leave() {
 		w.held = false
 		w.used += time.Since(w.since)
 		w.charge()
-		w.of.slots.Leave(w.owner)
+		w.of.slots.Release(w.owner)
 	}
 }
 
@@ -138,7 +143,7 @@ func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 		return false, err
 	}
 	w.held = false // the timer owns the slot now
-	end := time.AfterFunc(turn, func() { w.of.slots.Leave(w.owner) })
+	end := time.AfterFunc(turn, func() { w.of.slots.Release(w.owner) })
 	defer func() {
 		enough = end.Stop()
 		if w.held = enough; !enough {
@@ -150,7 +155,7 @@ func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 	return false, nil
 }
 
-// Long runs uninterruptible work of more than a turn in a separate slot. After ErrNoSlot, do was not called.
+// Long runs uninterruptible work of more than a turn in a separate slot. After semaphore.ErrNoSlot, do was not called.
 func Long(ctx context.Context, do func()) error {
 	w := workOf(ctx)
 	if w == nil {
@@ -158,10 +163,10 @@ func Long(ctx context.Context, do func()) error {
 		return nil
 	}
 	w.leave()
-	if err := w.of.long.Enter(ctx, w.owner); err != nil {
+	if err := w.of.long.Acquire(ctx, w.owner); err != nil {
 		return err
 	}
-	defer w.of.long.Leave(w.owner)
+	defer w.of.long.Release(w.owner)
 	do()
 	return nil
 }

@@ -2,105 +2,17 @@ package cores
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"penstock/internal/semaphore"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// An owner with a thousand requests delays an owner with one request by at most a turn.
-func TestOwnersAreServedInTurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := NewSlots(1, 1)
-		require.NoError(t, p.Enter(t.Context(), "first"))
-		var got []string
-		enter := func(owner string) {
-			go func() {
-				if p.Enter(t.Context(), owner) == nil {
-					got = append(got, owner)
-					p.Leave(owner)
-				}
-			}()
-			synctest.Wait()
-		}
-		for range 1000 {
-			enter("many")
-		}
-		enter("one")
-		enter("two")
-		enter("two")
-		p.Leave("first")
-		synctest.Wait()
-		require.Equal(t, []string{"many", "one", "two", "many", "two", "many", "many"}, got[:7])
-		require.Len(t, got, 1003)
-		require.Zero(t, p.Held())
-		require.False(t, p.Wanted())
-		require.Empty(t, p.mu.held)
-		require.Empty(t, p.mu.waiting)
-	})
-}
-
-func TestAWaitEndsWithItsContextAndLeavesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := NewSlots(2, 1)
-		require.NoError(t, p.Enter(t.Context(), "a"))
-		for _, owner := range []string{"a", "a", "a"} { // there is a place, but not for it
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			begin := time.Now()
-			err := p.Enter(ctx, owner)
-			cancel()
-			require.ErrorIs(t, err, ErrNoSlot)
-			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.Equal(t, time.Second, time.Since(begin))
-		}
-		require.False(t, p.Wanted())
-		require.NoError(t, p.Enter(t.Context(), "b"))
-		p.Leave("a")
-		p.Leave("b")
-		require.Zero(t, p.Held())
-		require.Equal(t, 2, p.mu.free)
-	})
-}
-
-// Callers arrive, leave and give up concurrently. No place is lost, and none is given twice.
-func TestPlacesAreNeitherLostNorDoubled(t *testing.T) {
-	const slots = 3
-	p := NewSlots(slots, 2)
-	inside := make(chan struct{}, slots)
-	done := make(chan error)
-	for i := range 64 {
-		go func() {
-			for range 200 {
-				ctx, cancel := context.WithTimeout(context.Background(), time.Duration(i)*time.Microsecond)
-				owner := fmt.Sprint(i % 5)
-				err := p.Enter(ctx, owner)
-				cancel()
-				if err == nil {
-					select {
-					case inside <- struct{}{}:
-						<-inside
-					default:
-						done <- fmt.Errorf("more than %d inside", slots)
-						return
-					}
-					p.Leave(owner)
-				}
-			}
-			done <- nil
-		}()
-	}
-	for range 64 {
-		require.NoError(t, <-done)
-	}
-	require.Zero(t, p.Held())
-	require.Equal(t, slots, p.mu.free)
-	require.False(t, p.Wanted())
-}
 
 func TestSmallWorkNeedsNoPlace(t *testing.T) {
 	c := New(1)
@@ -205,7 +117,7 @@ func TestUninterruptibleWorkDoesNotBlockOthers(t *testing.T) {
 		Leave(ctx)
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		require.ErrorIs(t, Long(short, func() { t.Error("two at once") }), ErrNoSlot)
+		require.ErrorIs(t, Long(short, func() { t.Error("two at once") }), semaphore.ErrNoSlot)
 		close(end)
 		synctest.Wait()
 		require.Zero(t, c.Busy())

@@ -27,7 +27,7 @@ func TestOnlyAFloodYieldsItsCore(t *testing.T) {
 			all, yields := New(1), 0
 			yieldCore = func() { yields++; time.Sleep(c.away) }
 			if c.floods {
-				all.slots.mu.resting["a"] = time.Now()
+				all.slots.Throttle("a", 0, time.Hour)
 			}
 			ctx := Begin(t.Context(), all, "a")
 			Exempt(ctx) // keeps the used time from being reset

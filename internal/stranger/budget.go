@@ -17,8 +17,8 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"penstock/internal/cores"
 	"penstock/internal/loop"
+	"penstock/internal/semaphore"
 )
 
 const (
@@ -35,7 +35,7 @@ type Budget struct {
 	// leaves a third of the budget each to honest senders and to health probes.
 	proven  queue // they have proved a credential
 	regular queue // they have connected while there was no flood
-	others  *cores.Slots
+	others  *semaphore.Fair
 	waited  atomic.Int64
 
 	mu sync.Mutex
@@ -47,18 +47,18 @@ type Budget struct {
 
 // queue is the turns of some addresses.
 type queue struct {
-	*cores.Slots
+	*semaphore.Fair
 	addresses *lru.Cache[string, struct{}]
 }
 
 func newQueue() queue {
 	addresses, _ := lru.New[string, struct{}](maxKnown) // fails only for a size below 1
-	return queue{cores.NewSlots(1, 1), addresses}
+	return queue{semaphore.NewFair(1, 1), addresses}
 }
 
 // NewBudget returns the budget of a node with n cores.
 func NewBudget(n int) *Budget {
-	return &Budget{cores: time.Duration(n), proven: newQueue(), regular: newQueue(), others: cores.NewSlots(1, 1)}
+	return &Budget{cores: time.Duration(n), proven: newQueue(), regular: newQueue(), others: semaphore.NewFair(1, 1)}
 }
 
 // Waited returns the sum of all waits for a turn.
@@ -75,10 +75,10 @@ func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time
 	defer func() { b.waited.Add(int64(time.Since(began))) }()
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	if err := turns.Enter(ctx, owner); err != nil {
+	if err := turns.Acquire(ctx, owner); err != nil {
 		return fmt.Errorf("wait for the CPU share of callers without a credential: %w", err)
 	}
-	defer turns.Leave(owner)
+	defer turns.Release(owner)
 	switch wait := b.book(cost); {
 	case wait > 0:
 		loop.Sleep(ctx, wait)
@@ -107,10 +107,10 @@ func (b *Budget) giveWay(cost time.Duration) {
 	}
 }
 
-func (b *Budget) queueOf(address string) *cores.Slots {
+func (b *Budget) queueOf(address string) *semaphore.Fair {
 	for _, q := range []queue{b.proven, b.regular} {
 		if q.addresses.Contains(address) {
-			return q.Slots
+			return q.Fair
 		}
 	}
 	return b.others

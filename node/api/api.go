@@ -27,6 +27,7 @@ import (
 	"penstock/internal/cores"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
+	"penstock/internal/semaphore"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
@@ -128,8 +129,8 @@ type Deps struct {
 // API answers requests. It is safe for concurrent use.
 type API struct {
 	*backend
-	pages   *cores.Slots  // pages of events in memory
-	answers *rate.Limiter // limits log lines about failed requests
+	pages   *semaphore.Fair // pages of events in memory
+	answers *rate.Limiter   // limits log lines about failed requests
 	mux     *http.ServeMux
 	longest time.Duration // the value of Longest at startup
 }

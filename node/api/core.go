@@ -8,6 +8,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // offCore releases the request's core before it writes an answer, because the client controls how long that
@@ -60,7 +61,7 @@ func busy(err error) *problem {
 		"all CPU cores of this node are busy: "+err.Error()).notCommitted()
 }
 
-func isBusy(err error) bool { return errors.Is(err, cores.ErrNoSlot) }
+func isBusy(err error) bool { return errors.Is(err, semaphore.ErrNoSlot) }
 
 // buffered collects a handler's many small writes, so that it needs a core only once.
 func (a *backend) buffered(next http.Handler) http.HandlerFunc {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // A large answer stays in memory until its client has read it. Two rules keep slow readers from using up the
@@ -24,11 +24,11 @@ const (
 	slowTime      = 2 * time.Second
 )
 
-func newPageSlots() *cores.Slots { return cores.NewSlots(maxPages, maxPages/2) }
+func newPageSlots() *semaphore.Fair { return semaphore.NewFair(maxPages, maxPages/2) }
 
 // paged applies these rules to a handler whose answers can be large.
 func (a *backend) paged(h handler) handler {
-	usual, few, serve := newPageSlots(), cores.NewSlots(maxLargePages, maxLargePages/2), h.serve
+	usual, few, serve := newPageSlots(), semaphore.NewFair(maxLargePages, maxLargePages/2), h.serve
 	var large atomic.Bool
 	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
@@ -109,7 +109,7 @@ func (g *slowReaderGuard) writeWatched(p []byte) (int, error) {
 
 // pageSlot is one request's claim on a slot. enter and leave may be repeated, but not concurrently.
 type pageSlot struct {
-	of    *cores.Slots
+	of    *semaphore.Fair
 	owner string
 	held  bool
 }
@@ -118,7 +118,7 @@ func (p *pageSlot) enter(ctx context.Context) error {
 	if p.held {
 		return nil
 	}
-	err := p.of.Enter(ctx, p.owner)
+	err := p.of.Acquire(ctx, p.owner)
 	p.held = err == nil
 	return err
 }
@@ -126,7 +126,7 @@ func (p *pageSlot) enter(ctx context.Context) error {
 func (p *pageSlot) leave() {
 	if p.held {
 		p.held = false
-		p.of.Leave(p.owner)
+		p.of.Release(p.owner)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 	"penstock/node/access"
 	"penstock/node/storage/logread"
 )
@@ -21,7 +22,7 @@ import (
 // tailAPI serves pages of events to consumers.
 type tailAPI struct {
 	*backend
-	pages *cores.Slots
+	pages *semaphore.Fair
 }
 
 const (

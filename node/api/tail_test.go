@@ -17,7 +17,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/internal/testbed"
@@ -385,20 +385,20 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		s.Put(orders())
 		s.Send("orders", "a")
 		for range maxPages / 2 {
-			require.NoError(t, s.api.pages.Enter(t.Context(), "slow"))
+			require.NoError(t, s.api.pages.Acquire(t.Context(), "slow"))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		require.ErrorIs(t, s.api.pages.Enter(ctx, "slow"), cores.ErrNoSlot)
+		require.ErrorIs(t, s.api.pages.Acquire(ctx, "slow"), semaphore.ErrNoSlot)
 		require.Equal(t, []string{"a"}, s.tail("?from=1").ids, "stalled clients do not lock a reading client out")
 		for i := range maxPages / 2 {
-			require.NoError(t, s.api.pages.Enter(t.Context(), fmt.Sprint(i)))
+			require.NoError(t, s.api.pages.Acquire(t.Context(), fmt.Sprint(i)))
 		}
 		s.get("/v1/channels/orders/events?from=1").problem(429, "overloaded")
 		got := make(chan tailed)
 		go func() { got <- s.tail("?from=1") }()
 		synctest.Wait()
-		s.api.pages.Leave("slow")
+		s.api.pages.Release("slow")
 		require.Equal(t, []string{"a"}, (<-got).ids, "the request waits for a slot")
 	})
 }

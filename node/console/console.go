@@ -26,6 +26,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // Config connects a console to its node.
@@ -50,9 +51,9 @@ type Config struct {
 type Console struct {
 	cfg     Config
 	origins *http.CrossOriginProtection
-	visits  *cores.Slots // requests of known callers, each of which may hold a page in memory
-	logins  *cores.Slots // requests to the issuer, which anyone can cause
-	parsers *cores.Slots // of YAML, which can take much memory
+	visits  *semaphore.Fair // requests of known callers, each of which may hold a page in memory
+	logins  *semaphore.Fair // requests to the issuer, which anyone can cause
+	parsers *semaphore.Fair // of YAML, which can take much memory
 
 	failedLogins rate.Sometimes // limits their lines in the log
 }
@@ -61,7 +62,7 @@ type Console struct {
 func New(cfg Config) *Console {
 	return &Console{
 		cfg: cfg, origins: http.NewCrossOriginProtection(),
-		visits: cores.NewSlots(32, 8), logins: cores.NewSlots(4, 1), parsers: cores.NewSlots(1, 1),
+		visits: semaphore.NewFair(32, 8), logins: semaphore.NewFair(4, 1), parsers: semaphore.NewFair(1, 1),
 		failedLogins: rate.Sometimes{Interval: time.Second},
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 	"penstock/internal/words"
 )
 
@@ -80,13 +81,13 @@ func (v *visit) readForm(most int64) error {
 
 var errBusy = refusal(http.StatusTooManyRequests, "The console is busy with other requests. Please try again.")
 
-func (v *visit) takeTurn(slots *cores.Slots, who string) (leave func(), err error) {
+func (v *visit) takeTurn(slots *semaphore.Fair, who string) (leave func(), err error) {
 	ctx, cancel := context.WithTimeout(v.ctx, turnWithin)
 	defer cancel()
-	if slots.Enter(ctx, who) != nil {
+	if slots.Acquire(ctx, who) != nil {
 		return nil, errBusy
 	}
-	return func() { slots.Leave(who) }, nil
+	return func() { slots.Release(who) }, nil
 }
 
 // loadStatus gets what the frame of every page shows, with the first top channels, emitters and sources.

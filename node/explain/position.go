@@ -14,7 +14,7 @@ import (
 // EventAt describes the channel's event at a position, even if it was carried. It ignores the ID and Source of q. A
 // caller that may consume gets the event itself too.
 //
-// The error is cores.ErrNoSlot, or one of package logread such as ErrNoEvent and GoneError.
+// The error is semaphore.ErrNoSlot, or one of package logread such as ErrNoEvent and GoneError.
 func (s *Service) EventAt(ctx context.Context, ch fsm.ChannelInfo, p event.Position, q Query) (none apitype.Event, _ error) {
 	if applied, _ := s.machine.Applied(); p.Index < ch.Index || p.Index > applied {
 		return none, fmt.Errorf("%w at %s", logread.ErrNoEvent, p)

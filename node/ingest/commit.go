@@ -8,6 +8,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 	"penstock/node/ingest/intake"
 )
 
@@ -81,7 +82,7 @@ func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 		return nil, nil, &Error{Invalid, err}
 	case errors.Is(err, intake.ErrSchema):
 		return nil, nil, &Error{BadSchema, err}
-	case errors.Is(err, cores.ErrNoSlot):
+	case errors.Is(err, semaphore.ErrNoSlot):
 		return nil, nil, &Error{Busy, err}
 	case errors.Is(err, context.Canceled): // only a source's context can be cancelled
 		return nil, nil, &Error{OutOfTime, err}

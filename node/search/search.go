@@ -19,6 +19,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
@@ -55,14 +56,14 @@ type FilterError struct{ Err error }
 
 func (e *FilterError) Error() string { return "filter: " + e.Err.Error() }
 
-// Page returns the next page of a search. The error is a FilterError, cores.ErrNoSlot, or an error of package logread.
+// Page returns the next page of a search. The error is a FilterError, semaphore.ErrNoSlot, or an error of package logread.
 // An error after the first step only ends the page. If it lasts, the next page returns it.
 func (s *Service) Page(ctx context.Context, q Query) (none apitype.SearchResult, _ error) {
 	q.Until = cmp.Or(q.Until, math.MaxInt64)
 	p := newPage(q)
 	if q.Filter != "" {
 		var err error
-		if p.expression, err = s.workers.SearchFilter(ctx, q.Filter); errors.Is(err, cores.ErrNoSlot) {
+		if p.expression, err = s.workers.SearchFilter(ctx, q.Filter); errors.Is(err, semaphore.ErrNoSlot) {
 			return none, err
 		} else if err != nil {
 			return none, &FilterError{err}

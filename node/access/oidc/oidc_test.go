@@ -81,7 +81,7 @@ func TestACachedTokenNeedsNoCoreAndEndsWithItsKey(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	for v.cores.Enter(ctx, "flood") == nil { // takes every core
+	for v.cores.Acquire(ctx, "flood") == nil { // takes every core
 	}
 	_, err = v.Verify(ctx, issuer.Login("bob"), "")
 	require.ErrorIs(t, err, ErrUnavailable)

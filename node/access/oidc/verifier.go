@@ -22,7 +22,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 const (
@@ -51,7 +51,7 @@ type Verifier struct {
 	cfg        Config
 	algorithms []jose.SignatureAlgorithm
 	keys       *keyCache
-	cores      *cores.Slots
+	cores      *semaphore.Fair
 	verified   *lru.Cache[[sha256.Size]byte, *Identity] // by the hash of the token
 }
 
@@ -68,7 +68,7 @@ func New(cfg Config) (*Verifier, error) {
 	}
 	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("issuer", cfg.Issuer)
 	half := max(1, runtime.GOMAXPROCS(0)/2)
-	v := &Verifier{cfg: cfg, keys: newKeyCache(cfg.fetchKeys, log), cores: cores.NewSlots(half, half)}
+	v := &Verifier{cfg: cfg, keys: newKeyCache(cfg.fetchKeys, log), cores: semaphore.NewFair(half, half)}
 	v.verified, _ = lru.New[[sha256.Size]byte, *Identity](maxCached) // fails only for a size below 1
 	for _, name := range cfg.Algorithms {
 		v.algorithms = append(v.algorithms, jose.SignatureAlgorithm(name))
@@ -120,10 +120,10 @@ func (v *Verifier) Verify(ctx context.Context, token, address string) (*Identity
 }
 
 func (v *Verifier) verifyWith(ctx context.Context, keys *keySet, token, address string) (*Identity, error) {
-	if err := v.cores.Enter(ctx, address); err != nil {
+	if err := v.cores.Acquire(ctx, address); err != nil {
 		return nil, fmt.Errorf("%w: too many tokens are waiting", ErrUnavailable)
 	}
-	defer v.cores.Leave(address)
+	defer v.cores.Release(address)
 	signed, err := jose.ParseSignedCompact(token, v.algorithms)
 	if err != nil { // the library's error may quote the token
 		return nil, fmt.Errorf("want a JWT that is signed with one of %v", v.algorithms)

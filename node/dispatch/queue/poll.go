@@ -51,10 +51,10 @@ func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received
 	ctx, cancel := context.WithTimeout(ctx, p.Within)
 	defer cancel()
 	a, err := persist(ctx, func() (answer, error) {
-		if err := s.receives.Enter(ctx, q.Name); err != nil {
+		if err := s.receives.Acquire(ctx, q.Name); err != nil {
 			return answer{}, err
 		}
-		defer s.receives.Leave(q.Name)
+		defer s.receives.Release(q.Name)
 		if refusal = p.Admit(); refusal != nil || ctx.Err() != nil {
 			return answer{}, ctx.Err()
 		}

@@ -10,9 +10,9 @@ import (
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
+	"penstock/internal/semaphore"
 )
 
 // Cluster is the part of cluster.Cluster that a Service uses.
@@ -35,12 +35,12 @@ type Deps struct {
 type Service struct {
 	deps     Deps
 	lines    lines
-	receives *cores.Slots // bounds the events on their way from the owners, by queue
+	receives *semaphore.Fair // bounds the events on their way from the owners, by queue
 }
 
 // New returns a Service. The queues that this node owns need Serve too.
 func New(deps Deps) *Service {
-	return &Service{deps: deps, lines: lines{of: map[delivery.EmitterRef]*line{}}, receives: cores.NewSlots(192, 64)}
+	return &Service{deps: deps, lines: lines{of: map[delivery.EmitterRef]*line{}}, receives: semaphore.NewFair(192, 64)}
 }
 
 // Queue names a queue. Roles depend on the name, and the reference tells it from an earlier queue of that name.

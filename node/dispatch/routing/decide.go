@@ -73,10 +73,10 @@ type turn struct {
 // decide takes one turn for the emitters of a channel. It serves those first that have waited longest.
 func (r *Router) decide(ctx context.Context, filters []*emitterFilter) (verdicts []command.VerdictRange, err error) {
 	channel := filters[0].Channel
-	if err := r.deps.Workers.slots.Enter(ctx, channel); err != nil {
+	if err := r.deps.Workers.slots.Acquire(ctx, channel); err != nil {
 		return nil, err
 	}
-	defer r.deps.Workers.slots.Leave(channel)
+	defer r.deps.Workers.slots.Release(channel)
 	t := turn{Router: r, began: time.Now()}
 	slices.SortStableFunc(filters, func(a, b *emitterFilter) int { return a.served.Compare(b.served) })
 	done := map[uint64]bool{}

@@ -21,14 +21,14 @@ type SearchFilter struct {
 	turn     heldTurn
 }
 
-// SearchFilter compiles an expression on the worker of the searches. The error is cores.ErrNoSlot if ctx ends first.
+// SearchFilter compiles an expression on the worker of the searches. The error is semaphore.ErrNoSlot if ctx ends first.
 // Any other error is that of filter.Compile.
 func (w *Workers) SearchFilter(ctx context.Context, expression string) (*SearchFilter, error) {
 	cores.Leave(ctx)
-	if err := w.slots.Enter(ctx, searches); err != nil {
+	if err := w.slots.Acquire(ctx, searches); err != nil {
 		return nil, fmt.Errorf("wait for a filter worker: %w", err)
 	}
-	defer w.slots.Leave(searches)
+	defer w.slots.Release(searches)
 	defer w.watch(searches)()
 	selection := spec.Selection{Filter: expression}
 	compiled, err := filter.Compile(selection)

@@ -28,12 +28,12 @@ func (t *heldTurn) evaluate(ctx context.Context, w *Workers, channel string, s *
 		return w.evaluate(channel, s, in), nil
 	}
 	if t.take() == nil {
-		if err := w.slots.Enter(ctx, channel); err != nil {
+		if err := w.slots.Acquire(ctx, channel); err != nil {
 			return filter.Result{}, fmt.Errorf("wait for a filter worker: %w", err)
 		}
 		t.began = time.Now()
 	}
-	defer t.keep(func() { w.slots.Leave(channel) })
+	defer t.keep(func() { w.slots.Release(channel) })
 	return w.evaluate(channel, s, in), nil
 }
 

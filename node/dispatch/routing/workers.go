@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/cores"
 	"penstock/internal/filter"
+	"penstock/internal/semaphore"
 	"penstock/internal/spec"
 )
 
@@ -22,7 +22,7 @@ const (
 // Workers share the CPU for filters among the channels. A channel holds at most one worker, for one turn, and
 // waiting channels take turns. Every evaluation on a node needs a worker. It is safe for concurrent use.
 type Workers struct {
-	slots *cores.Slots
+	slots *semaphore.Fair
 	match func(*filter.Filter, *filter.Input) filter.Result // Filter.Match; tests make it take virtual time
 
 	mu    sync.Mutex
@@ -31,7 +31,7 @@ type Workers struct {
 
 // NewWorkers returns the workers of one node.
 func NewWorkers() *Workers {
-	return &Workers{slots: cores.NewSlots(workerCount, 1), match: (*filter.Filter).Match, since: map[string]time.Time{}}
+	return &Workers{slots: semaphore.NewFair(workerCount, 1), match: (*filter.Filter).Match, since: map[string]time.Time{}}
 }
 
 // Check returns an error if an evaluation does not end. Only a restart frees its worker.

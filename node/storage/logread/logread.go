@@ -18,6 +18,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // Log provides the raw log entries.
@@ -64,7 +65,7 @@ type Reader struct {
 	cache *cache
 
 	newest *atomic.Uint64 // about the highest index that was read; a race may leave it lower
-	turns  *cores.Slots
+	turns  *semaphore.Fair
 	turn   turn
 }
 

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"penstock/internal/cores"
+	"penstock/internal/semaphore"
 )
 
 // To read one event again costs as much as its whole request. Retries and keyed order can do that for every event, so a
@@ -17,9 +17,9 @@ import (
 const turnTime = 25 * time.Millisecond
 
 // newTurns gives one channel at most half of the cores, and leaves a turn for another.
-func newTurns() *cores.Slots {
+func newTurns() *semaphore.Fair {
 	each := max(1, runtime.GOMAXPROCS(0)/2)
-	return cores.NewSlots(each+1, each)
+	return semaphore.NewFair(each+1, each)
 }
 
 // turn is the state of a Reader from InTurns. The zero turn never waits.
@@ -42,7 +42,7 @@ func (r *Reader) InTurns(ctx context.Context, channelIndex uint64) *Reader {
 // EndTurn gives up the turn, if the Reader has one.
 func (r *Reader) EndTurn() {
 	if r.turn.owner != "" {
-		r.turns.Leave(r.turn.owner)
+		r.turns.Release(r.turn.owner)
 		r.turn.owner = ""
 	}
 }
@@ -54,7 +54,7 @@ func (r *Reader) awaitTurn() error {
 	}
 	r.EndTurn()
 	owner := strconv.FormatUint(t.channelIndex, 10)
-	if err := r.turns.Enter(t.ctx, owner); err != nil {
+	if err := r.turns.Acquire(t.ctx, owner); err != nil {
 		return err
 	}
 	t.owner, t.since = owner, time.Now()
