@@ -36,7 +36,7 @@ func (l readableLog) GetLog(index uint64, out *raft.Log) error {
 }
 
 // members adapts the cluster's membership for emitter placement.
-func members(c *cluster.Cluster) owner.Members {
+func members(c releasingCluster) owner.Members {
 	return func() ([]owner.Node, bool) {
 		nodes, mayMove := c.Owners()
 		if len(nodes) == 0 {
@@ -61,9 +61,9 @@ func unfitOwner(m *cluster.Member) bool {
 }
 
 // lease adapts the cluster's owner lease to emit.Lease.
-type lease struct{ cluster *cluster.Cluster }
+type lease struct{ cluster releasingCluster }
 
-func leaseOf(c *cluster.Cluster) emit.Lease { return lease{c} }
+func leaseOf(c releasingCluster) emit.Lease { return lease{c} }
 
 // Valid implements emit.Lease.
 func (l lease) Valid() bool { return mutant.On(mutant.EmitOldEpoch) || l.cluster.Lease().Valid() }

@@ -83,7 +83,7 @@ type Node struct {
 	tls         *tlsPorts
 	listeners   []*listen.Listener // of the HTTP port, and of the SQS port if it is on
 	descriptors *listen.Descriptors
-	cluster     *cluster.Cluster
+	cluster     releasingCluster
 	volume      *dlq.Volume
 	clock       atomic.Pointer[cluster.Cluster] // used by now, which the volume may call before cluster is set
 	reader      *logread.Reader
@@ -149,7 +149,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		open func() error
 	}{
 		{"dead letters", n.openDeadLetters}, {"cluster", func() error { return n.openCluster(log) }},
-		{"metrics", func() error { return telemetry.Register(n.registry, opts.Version, n.machine, n.cluster) }},
+		{"metrics", func() error { return telemetry.Register(n.registry, opts.Version, n.machine, n.cluster.Cluster) }},
 		{"offsets table", func() error { return n.openOffsets(ctx) }},
 	} {
 		if err = part.open(); err != nil {
@@ -198,7 +198,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 		return err
 	}
 	peers := peerauth.New(c.MemberID(), n.access, n.machine)
-	n.cluster, err = cluster.Open(n.home.Configure(cluster.Config{
+	n.cluster.Cluster, err = cluster.Open(n.home.Configure(cluster.Config{
 		NodeID: c.MemberID(), Name: c.Cluster.Name, DataDir: c.Node.DataDir,
 		Clock: n.opts.Host.Clock, FS: n.opts.Host.FS, Network: n.opts.Network,
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
@@ -217,7 +217,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.act,
 	}), log, n.storage.StateMachine())
 	if err == nil {
-		n.clock.Store(n.cluster)
+		n.clock.Store(n.cluster.Cluster)
 	}
 	return err
 }
@@ -367,7 +367,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	enabling := &features{level: n.machine.Feature, cluster: n.cluster, log: n.log}
 	wg.Go(func() { n.runners.Run(ctx) })
 	wg.Go(func() { n.router.Run(ctx) })
-	wg.Go(func() { n.home.Run(ctx, n.cluster) })
+	wg.Go(func() { n.home.Run(ctx, n.cluster.Cluster) })
 	wg.Go(func() { n.placer.Run(ctx) })
 	wg.Go(func() { enabling.run(ctx) })
 	wg.Go(func() { ticker.Run(ctx) })
@@ -407,7 +407,7 @@ func (n *Node) close() error { return errors.Join(n.closeParts(), n.storage.Unlo
 // closeParts closes every open part, but keeps the data directory locked.
 func (n *Node) closeParts() (err error) {
 	err = n.home.Close(func() error {
-		if n.cluster == nil {
+		if n.cluster.Cluster == nil {
 			return nil
 		}
 		return n.cluster.Close()

@@ -12,7 +12,7 @@ import (
 
 // replaceLostVoters gives nodes that lost their disk their vote back, whenever this node leads.
 func (n *Node) replaceLostVoters(ctx context.Context) {
-	r := &cluster.Replacer{Cluster: n.cluster, After: time.Duration(n.cfg.Cluster.ReplaceLost), Audit: n.auditReplacement}
+	r := &cluster.Replacer{Cluster: n.cluster.Cluster, After: time.Duration(n.cfg.Cluster.ReplaceLost), Audit: n.auditReplacement}
 	r.Run(ctx)
 }
 

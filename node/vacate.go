@@ -9,7 +9,7 @@ import (
 
 // nextOwners returns the nodes that appear able to take over the emitters of from. It returns none while
 // there is no leader, because no assignment could be committed.
-func nextOwners(c *cluster.Cluster, from string) []string {
+func nextOwners(c releasingCluster, from string) []string {
 	if c.Leader() == "" {
 		return nil
 	}
@@ -27,7 +27,7 @@ func nextOwnersAmong(members []cluster.Member, from string) (ids []string) {
 
 // vacating wraps the cluster for the API, so that a live node hands over its emitters before losing its vote.
 type vacating struct {
-	*cluster.Cluster
+	releasingCluster
 	first vacancy
 }
 
@@ -35,14 +35,14 @@ type vacating struct {
 func (v vacating) Demote(ctx context.Context, id string, force bool) error {
 	ctx, cancel := v.first.before(ctx, id, force)
 	defer cancel()
-	return v.Cluster.Demote(ctx, id, force)
+	return v.releasingCluster.Demote(ctx, id, force)
 }
 
 // Remove implements api.Cluster.
 func (v vacating) Remove(ctx context.Context, id string, force bool) error {
 	ctx, cancel := v.first.before(ctx, id, force)
 	defer cancel()
-	return v.Cluster.Remove(ctx, id, force)
+	return v.releasingCluster.Remove(ctx, id, force)
 }
 
 // vacancy moves all emitters off a node that is about to lose its vote.

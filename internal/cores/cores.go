@@ -4,12 +4,21 @@
 // the leader is lost. So work that may take a millisecond or more needs one of a few slots: decompression,
 // parsing, schema checks, scans, exports and metrics. Small requests need none.
 //
-// Begin attaches a request's state to its context. The request must release its slot before it waits for the
-// log, another node or a slow client. Background work such as emitters has its own limits and uses no slots.
+// Begin attaches a request's state to its context, and whoever calls it calls Leave when the request ends. Background
+// work such as emitters has its own limits and uses no slots.
+//
+// A request must hold no slot while it waits. For the two usual waits, no handler has to do anything:
+//
+//   - The cluster that package node hands out releases the slot in every method that takes the request's context.
+//   - The API releases it before it writes a response.
+//
+// Code that waits for anything else calls Leave first, right where it waits: for a plugin, an emitter's loop, a
+// semaphore, a new entry, or work that runs under another context. After any wait, heavy work calls Step again.
 package cores
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"penstock/internal/semaphore"
@@ -40,11 +49,11 @@ func (c *Cores) Busy() int { return c.slots.Held() + c.long.Held() }
 
 type key struct{}
 
-// work is the state of one request. Only one goroutine may use it at a time.
+// work is the state of one request. Only one goroutine may use it at a time, but several may call leave at once.
 type work struct {
 	of    *Cores
 	owner string
-	held  bool
+	held  atomic.Bool
 	since time.Time // when the slot was taken
 	spent int
 	// used is the time in a slot that has not been charged yet. See flood.go.
@@ -74,7 +83,7 @@ func Spend(ctx context.Context, n int) error {
 		return nil
 	}
 	w.yield()
-	if w.spent += n; w.spent <= Free || w.held {
+	if w.spent += n; w.spent <= Free || w.held.Load() {
 		return nil
 	}
 	return w.step(ctx)
@@ -82,7 +91,7 @@ func Spend(ctx context.Context, n int) error {
 
 // GiveWay is like Step, but never takes a slot for a request that has none.
 func GiveWay(ctx context.Context) error {
-	if w := workOf(ctx); w != nil && w.held {
+	if w := workOf(ctx); w != nil && w.held.Load() {
 		return w.step(ctx)
 	}
 	return ctx.Err()
@@ -99,23 +108,26 @@ func Step(ctx context.Context) error {
 }
 
 func (w *work) step(ctx context.Context) error {
-	if err := ctx.Err(); err != nil && w.held {
+	if err := ctx.Err(); err != nil && w.held.Load() {
 		return err
 	}
 	w.yield()
-	if w.held && (time.Since(w.since) < turn || !w.of.slots.Wanted()) {
+	if w.held.Load() && (time.Since(w.since) < turn || !w.of.slots.Wanted()) {
 		return nil
 	}
 	w.leave()
 	if err := w.of.slots.Acquire(ctx, w.owner); err != nil {
 		return err
 	}
-	w.held, w.since = true, time.Now()
-	w.floods, w.yielded = w.of.slots.Throttled(w.owner), 0
+	w.since = time.Now()
+	w.floods = w.of.slots.Throttled(w.owner)
+	w.yielded = 0
+	w.held.Store(true)
 	return nil
 }
 
-// Leave releases the request's slot, if any. Call it before blocking and when the request ends.
+// Leave releases the request's slot, if any. Goroutines that the request waits for may call it at the same time, as
+// they do when they ask several nodes.
 func Leave(ctx context.Context) {
 	if w := workOf(ctx); w != nil {
 		w.leave()
@@ -123,8 +135,7 @@ func Leave(ctx context.Context) {
 }
 
 func (w *work) leave() {
-	if w.held {
-		w.held = false
+	if w.held.CompareAndSwap(true, false) {
 		w.used += time.Since(w.since)
 		w.charge()
 		w.of.slots.Release(w.owner)
@@ -142,11 +153,12 @@ func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 	if err := w.step(ctx); err != nil {
 		return false, err
 	}
-	w.held = false // the timer owns the slot now
+	w.held.Store(false) // the timer owns the slot now
 	end := time.AfterFunc(turn, func() { w.of.slots.Release(w.owner) })
 	defer func() {
 		enough = end.Stop()
-		if w.held = enough; !enough {
+		w.held.Store(enough)
+		if !enough {
 			w.used += turn
 			w.charge()
 		}

@@ -20,7 +20,7 @@ var yieldCore = func() {
 // yield offers the core to others if the owner floods. Their time does not count as the request's. The request keeps its
 // slot meanwhile, so it stops yielding once it has given away a whole turn.
 func (w *work) yield() {
-	if !w.held || !w.floods || w.yielded >= turn || time.Since(w.resumed) < yieldEvery {
+	if !w.held.Load() || !w.floods || w.yielded >= turn || time.Since(w.resumed) < yieldEvery {
 		return
 	}
 	began := time.Now()

@@ -9,7 +9,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/node/audit"
 )
 
@@ -76,7 +75,6 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 
 // reject records that the act was refused with prob, and returns prob.
 func (a *backend) reject(ctx context.Context, act audit.Act, prob *problem) *problem {
-	cores.Leave(ctx)
 	a.deps.Audit.Reject(ctx, act, prob.Detail)
 	return prob
 }

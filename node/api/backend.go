@@ -12,7 +12,6 @@ import (
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
 )
 
 // backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.
@@ -119,7 +118,6 @@ func suggestStale(prob *problem) *problem {
 // readIndex waits until this node has applied everything committed before the call. Without a leader it gives up
 // after cluster.Config.LeaderWait, like a proposal.
 func (a *backend) readIndex(ctx context.Context) *problem {
-	cores.Leave(ctx)
 	if _, err := a.deps.Cluster.ReadIndex(ctx); err != nil {
 		return readIndexProblem(err)
 	}
@@ -133,9 +131,8 @@ func readIndexProblem(err error) *problem {
 	return newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "no leader", err.Error()).notCommitted()
 }
 
-// commit commits an operator's command. It releases the request's core while it waits.
+// commit commits an operator's command.
 func commit[R command.Result[R]](ctx context.Context, a *backend, c command.Command) (R, *problem) {
-	cores.Leave(ctx)
 	result, err := command.Commit[R](ctx, a.deps.Cluster, c)
 	if err != nil {
 		return result, a.actProblem(err)

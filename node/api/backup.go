@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/cores"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 )
@@ -30,7 +29,6 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
-	cores.Leave(r.Context())
 	ctx, cancel := a.untilDrain(r.Context())
 	defer cancel(nil)
 	started := false

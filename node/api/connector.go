@@ -12,7 +12,7 @@ import (
 
 // verifyPlugins refuses a spec that its new or changed plugins cannot serve.
 func (a channelAPI) verifyPlugins(ctx context.Context, want *spec.Channel) *problem {
-	cores.Leave(ctx)
+	cores.Leave(ctx) // the plugins may be slow
 	have, _ := a.deps.Machine.Channel(want.Name)
 	err := a.plugins.verify(ctx, &have.Spec, want)
 	switch {
@@ -55,7 +55,7 @@ func (a channelAPI) specToCheck(ctx context.Context, name string, text []byte) (
 	if prob := waitForCore(ctx); prob != nil {
 		return spec.Channel{}, prob
 	}
-	defer cores.Leave(ctx)
+	defer cores.Leave(ctx) // the caller then waits for plugins
 	channel, err := channelSpec(name, text)
 	if err != nil {
 		return channel, badSpec(err.Error())

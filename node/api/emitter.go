@@ -11,7 +11,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/internal/spec"
 	"penstock/node/audit"
 )
@@ -67,7 +66,6 @@ func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out ap
 	if prob != nil {
 		return out, prob
 	}
-	cores.Leave(ctx)
 	err := a.deps.Audit.Do(ctx, act, func([16]byte) (result, detail string) {
 		if out, prob = a.try(ctx, e, a.mayConsume(r, e.Channel)); prob != nil {
 			return fsm.AuditUnknown, prob.Detail

@@ -111,7 +111,7 @@ const inflatePrice = 8 * time.Nanosecond
 // Work implements event.Worker. Only decompression calls it, and no signature has been verified by then.
 func (b uploadBody) Work(n int) error {
 	if n > 0 {
-		cores.Leave(b.ctx)
+		cores.Leave(b.ctx) // the strangers' budget may be used up
 		if err := stranger.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
 			return ingest.ErrNoRoom
 		}

@@ -11,7 +11,6 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
 	"penstock/internal/spec"
 	"penstock/internal/words"
 	"penstock/node/dispatch/job"
@@ -97,7 +96,6 @@ func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Prev
 	if prob := waitForCore(ctx); prob != nil {
 		return job.Preview{}, prob
 	}
-	defer cores.Leave(ctx)
 	p, err := a.deps.Jobs.Preview(ctx, j, limit)
 	if err != nil {
 		return p, newProblem(http.StatusInternalServerError, apitype.KindInternal, "cannot read the events", err.Error()).notCommitted()

@@ -13,7 +13,6 @@ import (
 	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/emit"
-	"penstock/internal/cores"
 	"penstock/node/access"
 	"penstock/node/dispatch/deadletter"
 )
@@ -166,7 +165,6 @@ func (a deadLetterAPI) recordsOf(s deadletter.Selector) func(*dlq.Record) bool {
 
 // auditExport completes the record before the first byte is sent, because even a part of an export shows payloads.
 func (a deadLetterAPI) auditExport(r *http.Request) *problem {
-	cores.Leave(r.Context())
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	v := r.URL.Query()

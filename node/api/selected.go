@@ -10,7 +10,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/internal/words"
 	"penstock/node/dispatch/deadletter"
 )
@@ -85,7 +84,6 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 		return none, a.reject(ctx, act, prob)
 	}
 	doomed, err := a.deps.Catalog.Doom(ctx, s)
-	cores.Leave(ctx)
 	if err != nil {
 		return none, selectProblem(err)
 	}
@@ -142,7 +140,6 @@ func (a *backend) roughCount(ctx context.Context, s deadletter.Selector) uint64 
 }
 
 func (a *backend) count(ctx context.Context, s deadletter.Selector) (n uint64, err error) {
-	defer cores.Leave(ctx)
 	err = a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
 		n += deadletter.Events(d)
 		return true

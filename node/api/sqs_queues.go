@@ -56,7 +56,6 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 
 // catchUp waits until this node has applied everything that was committed before the call.
 func (c *sqsCall) catchUp(ctx context.Context) error {
-	cores.Leave(ctx)
 	if _, err := c.deps.Cluster.ReadIndex(ctx); err != nil {
 		return c.readIndexError(err)
 	}

@@ -11,7 +11,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/history"
@@ -140,7 +139,6 @@ func (a statusAPI) history(r *http.Request) (none apitype.History, prob *problem
 	if prob != nil {
 		return none, prob
 	}
-	cores.Leave(ctx)
 	span := slices.IndexFunc(history.Spans[:], func(s history.Span) bool { return s.Name == cmp.Or(q.Get("last"), "1h") }) // checkQuery knows them
 	return a.deps.Diagnosis.History(ctx, series, history.Spans[span]), nil
 }

@@ -144,7 +144,7 @@ func roughly(rate float64) (magnitude int) {
 // allGroups spends at most a hundredth of a core on the groups for findings, once their types are read. The findings
 // take their counts from the ledger, so only a cause can be a little old.
 func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
-	cores.Leave(ctx)
+	cores.Leave(ctx) // another request may be computing them
 	return s.groups.get(func() (deadletter.Groups, time.Duration) {
 		// The work counts for the node. As the first caller's, it could wait for that caller's share and hold up the others.
 		ctx, cancel := context.WithTimeout(cores.Begin(context.Background(), s.deps.Cores, "node: groups for findings"), answerWithin)

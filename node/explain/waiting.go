@@ -37,7 +37,7 @@ func (s *Service) explainRecord(ctx context.Context, q Query, f found, em fsm.Em
 	if !ok || ctx.Err() != nil {
 		return
 	}
-	cores.Leave(ctx)
+	cores.Leave(ctx) // the owner may be this node
 	consumer := q.MayConsume(em.Channel)
 	for _, a := range s.owners.Attempts(ctx, letter) {
 		if !a.FirstFailed.IsZero() {
@@ -54,7 +54,7 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	if it, err := s.reader.At(f.channel.Index, f.pos); err == nil {
 		orderKey = it.Request.Envelope(it.I).OrderKey
 	}
-	cores.Leave(ctx)
+	cores.Leave(ctx) // the owner may be this node
 	w, err := s.owners.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
 	if err != nil || cores.Step(ctx) != nil {
 		return

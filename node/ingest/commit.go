@@ -60,7 +60,6 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 		return Receipt{}, err
 	}
 	defer s.returnRoom(ch, bytes)
-	cores.Leave(ctx)
 	span.Commit()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
@@ -130,10 +129,8 @@ func (s *Service) refusal(channel string, status command.Status) error {
 	return refuse(Refused, "%v", status)
 }
 
-// catchUp waits until this node has applied everything that was committed before the call. It releases the request's
-// core while it waits.
+// catchUp waits until this node has applied everything that was committed before the call.
 func (s *Service) catchUp(ctx context.Context) error {
-	cores.Leave(ctx)
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 		return &Error{NotCaughtUp, err}
 	}

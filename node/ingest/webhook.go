@@ -29,7 +29,7 @@ func (s *Service) WebhookChannel(ctx context.Context, name string) (fsm.ChannelI
 	if ch, err := s.localWebhookChannel(name); err == nil {
 		return ch, nil
 	}
-	cores.Leave(ctx)
+	cores.Leave(ctx) // the catch-up may be that of another request
 	if err := s.forStrangers.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
 		return fsm.ChannelInfo{}, &Error{NotCaughtUp, err}
 	}

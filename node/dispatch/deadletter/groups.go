@@ -127,7 +127,7 @@ func (c *Catalog) Groups(ctx context.Context, s Selector, now time.Time) (out Gr
 	if out.Unread > 0 {
 		loop.Poke(c.behind)
 	}
-	cores.Leave(ctx)
+	cores.Leave(ctx) // another goroutine fetches the examples
 	began := time.Now()
 	out.Complete = c.addExamples(ctx, out.All) && out.Unread == 0
 	out.Waited = time.Since(began)

@@ -24,7 +24,7 @@ type SearchFilter struct {
 // SearchFilter compiles an expression on the worker of the searches. The error is semaphore.ErrNoSlot if ctx ends first.
 // Any other error is that of filter.Compile.
 func (w *Workers) SearchFilter(ctx context.Context, expression string) (*SearchFilter, error) {
-	cores.Leave(ctx)
+	cores.Leave(ctx) // the worker may be busy
 	if err := w.slots.Acquire(ctx, searches); err != nil {
 		return nil, fmt.Errorf("wait for a filter worker: %w", err)
 	}

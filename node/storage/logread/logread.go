@@ -90,7 +90,7 @@ func (r *Reader) Step(ctx context.Context, index uint64) (*Entry, error) {
 	if l, ok := r.log.(*ClusterLog); !ok || !l.fetches(index) {
 		return r.Entry(index)
 	}
-	cores.Leave(ctx)
+	cores.Leave(ctx) // Entry asks another node without this context
 	e, err := r.Entry(index)
 	return e, cmp.Or(err, cores.Step(ctx))
 }
