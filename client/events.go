@@ -29,7 +29,8 @@ func (c *Client) Events(ctx context.Context, channel string, o TailOptions) iter
 			read = c.follow
 		}
 		err := read(ctx, channel, o, func(e TailEvent) error {
-			if e.Raw = bytes.Clone(e.Raw); !yield(e, nil) {
+			e.Raw = bytes.Clone(e.Raw)
+			if !yield(e, nil) {
 				return errEnough
 			}
 			return nil

@@ -210,7 +210,10 @@ func (p *Producer) finish(f *Future, r Receipt, err error) {
 	p.queue.Remove(f.place)
 	p.bytes -= len(f.text)
 	f.unwatch()
-	f.place, f.text, f.receipt, f.err = nil, nil, r, err
+	f.place = nil
+	f.text = nil
+	f.receipt = r
+	f.err = err
 	close(f.done)
 	wake(p.room)
 	p.noteDrained()

@@ -72,7 +72,9 @@ func (s *sender) take() (batch []*Future, body []byte) {
 		if len(batch) > 0 && size+len(f.text)+1 > s.bodyBytes {
 			break
 		}
-		f.sending, batch, size = true, append(batch, f), size+len(f.text)+1
+		f.sending = true
+		batch = append(batch, f)
+		size += len(f.text) + 1
 	}
 	body = make([]byte, 0, size)
 	for _, f := range batch {
@@ -136,7 +138,8 @@ func (s *sender) refuse(batch []*Future, size int, began time.Time, err error) (
 	defer s.mu.Unlock()
 	unknown, half := Unknown(err), max(len(batch)/2, 1)
 	for _, f := range batch {
-		if f.sending = false; unknown && f.doubted.IsZero() {
+		f.sending = false
+		if unknown && f.doubted.IsZero() {
 			f.doubted = began
 		}
 	}

@@ -120,7 +120,8 @@ func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error)
 		c.cfg.Boundary = disks{c.replica.Log}
 	}
 	c.view = &view{replica: c.replica}
-	c.replica.Log.Leads, c.replica.Floor.Stalled = c.view.leads, c.net.dropStalled
+	c.replica.Log.Leads = c.view.leads
+	c.replica.Floor.Stalled = c.net.dropStalled
 	c.gossip = &gossiper{base: c.base, net: c.net, news: make(chan struct{}, 1)}
 	c.repair = repair.New(c.replica, repairNode{c.base}, c.net.client, c.net.server, c.metrics.repaired)
 	c.votes = &voteGuard{base: c.base, net: c.net, voters: map[string]voterReport{}}
@@ -221,7 +222,8 @@ func (n repairNode) PeersByContact() (ids []string) {
 	heard := map[string]time.Time{}
 	for _, p := range n.replica.Peers.All() {
 		r, _ := n.view.reports.get(p.ID)
-		ids, heard[p.ID] = append(ids, p.ID), r.heard
+		ids = append(ids, p.ID)
+		heard[p.ID] = r.heard
 	}
 	ids = slices.Compact(slices.Sorted(slices.Values(ids))) // a name may have several records
 	slices.SortStableFunc(ids, func(a, b string) int { return heard[b].Compare(heard[a]) })

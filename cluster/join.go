@@ -55,7 +55,8 @@ func (j *joiner) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		pause := joinPause
 		if j.life.phase().started() {
-			if pause = helloPause; j.view.leader() == "" {
+			pause = helloPause
+			if j.view.leader() == "" {
 				pause = alonePause
 			}
 		}
@@ -219,7 +220,8 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 			j.net.refuse("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster named %q", a.Self.ID, a.addr, a.ClusterName))
 			a.err = fmt.Errorf("belongs to another cluster, %s, named %q", a.ClusterID, a.ClusterName)
 		case a.Self.ID == ours.Self.ID && a.Boot != j.boot:
-			if a.err = j.sameID(ours, a); !j.life.phase().started() {
+			a.err = j.sameID(ours, a)
+			if !j.life.phase().started() {
 				return nil, a.err
 			}
 		case a.You != nil && a.Self.ID != ours.Self.ID:

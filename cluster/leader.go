@@ -98,10 +98,14 @@ func (c *Cluster) updateView(in *raftInstance) {
 			c.metrics.leaderChanges.Inc()
 		}
 	}
-	c.view.st.state, c.view.st.leader, c.view.st.term = state, leader, term
+	c.view.st.state = state
+	c.view.st.leader = leader
+	c.view.st.term = term
 	var ended *leaderTerm
 	if t != nil && (!leads || t.term != term || t.raft != in.raft) {
-		ended, c.view.st.leaderTerm, t = t, nil, nil
+		ended = t
+		c.view.st.leaderTerm = nil
+		t = nil
 	}
 	if leads && t == nil {
 		t = c.newLeaderTerm(in, term)
@@ -148,7 +152,9 @@ func (c *Cluster) endLeaderTerm(in *raftInstance) {
 		c.view.st.Unlock()
 		return
 	}
-	c.view.st.leaderTerm, c.view.st.leader, c.view.st.state = nil, "", raft.Follower
+	c.view.st.leaderTerm = nil
+	c.view.st.leader = ""
+	c.view.st.state = raft.Follower
 	term := c.view.st.term
 	c.view.st.Unlock()
 	if t != nil {
@@ -167,7 +173,9 @@ func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
 		return in.raft.Apply(data, timeout)
 	})
 	in.trans.Pace.Reset()
-	t.commits.pace, t.commits.spacing, t.commits.syncing = in.trans.Pace, c.cfg.Boundary.EntrySpacing(), c.replica.Log.Unsynced
+	t.commits.pace = in.trans.Pace
+	t.commits.spacing = c.cfg.Boundary.EntrySpacing()
+	t.commits.syncing = c.replica.Log.Unsynced
 	return t
 }
 

@@ -139,7 +139,8 @@ func (g *grants) look(now time.Time) {
 	g.looks++
 	for id, cleared := range g.returning {
 		if cleared.IsZero() {
-			g.returning[id], g.asked[id] = now, now
+			g.returning[id] = now
+			g.asked[id] = now
 		}
 	}
 }
@@ -153,7 +154,8 @@ func (g *grants) withoutVote(id string, now time.Time) bool {
 	case g.votes[id] && now.Before(g.until[id]):
 		return false
 	case g.votes[id]:
-		g.votes[id], g.after[id] = false, g.looks+2
+		g.votes[id] = false
+		g.after[id] = g.looks + 2
 	}
 	return g.looks >= g.after[id]
 }
@@ -175,7 +177,8 @@ func (g *grants) grant(id string, votes bool, now time.Time, ttl time.Duration) 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.votes[id] = votes
-	g.until[id], g.asked[id] = now.Add(ttl), now
+	g.until[id] = now.Add(ttl)
+	g.asked[id] = now
 }
 
 // state reports whether id may hold a lease, and the time since its last grant or since the term began.

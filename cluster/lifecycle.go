@@ -88,7 +88,9 @@ func (l *lifecycle) enter(next phase) bool {
 	case !slices.Contains(nextPhases[l.current], next):
 		panic(fmt.Sprintf("cluster: illegal change of phase from %s to %s", l.current, next))
 	}
-	l.current, l.since, l.waiting = next, time.Now(), ""
+	l.current = next
+	l.since = time.Now()
+	l.waiting = ""
 	return true
 }
 

@@ -72,17 +72,25 @@ func (c *Cluster) Members() []Member {
 			info, known = c.net.self(), true
 		}
 		if known {
-			m.RaftAddr, m.GossipAddr, m.HTTPAddr, m.Incarnation, m.LastIndex = info.Raft, info.Gossip, info.HTTP, info.Incarnation, info.LastIndex
+			m.RaftAddr = info.Raft
+			m.GossipAddr = info.Gossip
+			m.HTTPAddr = info.HTTP
+			m.Incarnation = info.Incarnation
+			m.LastIndex = info.LastIndex
 		}
 		if r, ok := c.view.reports.ofVoter(m.VoterID); ok {
 			m.LastContact = now.Sub(r.heard)
-			m.LastIndex, m.Applied, m.Incarnation = r.Self.LastIndex, r.Applied, r.Self.Incarnation
-			m.PayloadComplete, m.Extra = r.PayloadComplete, r.Extra
+			m.LastIndex = r.Self.LastIndex
+			m.Applied = r.Applied
+			m.Incarnation = r.Self.Incarnation
+			m.PayloadComplete = r.PayloadComplete
+			m.Extra = r.Extra
 			m.Reachable = m.LastContact < reachableAfter+reportPause
 		}
 		m.Reachable = m.Reachable || m.VoterID == self
 		g, gossiped := c.gossip.node(m.ID)
-		m.NodeInfo, m.Down = told(g), gossiped && g.State != gossip.Alive
+		m.NodeInfo = told(g)
+		m.Down = gossiped && g.State != gossip.Alive
 		current, _ := c.replica.Peers.Get(m.ID) // during a replacement, the new voter id runs the node's binary
 		// The level comes from the hello, because gossip needs no certificate. A forged level would make the leader
 		// enable commands that stop the node.

@@ -40,7 +40,8 @@ func newNetwork(b *base) (*network, error) {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
 	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(b.cfg.Network, keys, b.cfg.TLS, b.logger)}
-	n.server, n.client = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.Holders), peer.NewClient(n.dialPeer)
+	n.server = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.Holders)
+	n.client = peer.NewClient(n.dialPeer)
 	return n, nil
 }
 
@@ -81,7 +82,8 @@ func (n *network) listenGossip() error {
 		}
 		packets, err := n.cfg.Network.ListenPacket(l.Addr().String())
 		if err == nil {
-			n.gossipPort, n.packets = l, packets
+			n.gossipPort = l
+			n.packets = packets
 			return nil
 		}
 		l.Close()

@@ -36,7 +36,8 @@ func (j *joiner) renewIfLost(ours *hello, answers []helloAnswer) (renewed bool, 
 	if err := j.replica.Renew(why); err != nil {
 		return false, err
 	}
-	j.outdated, j.remembered = "", replica.RememberedEnd{}
+	j.outdated = ""
+	j.remembered = replica.RememberedEnd{}
 	return true, nil
 }
 
@@ -115,7 +116,9 @@ func (j *joiner) noteStanding(ours *hello, answers []helloAnswer) {
 	st := &j.view.st
 	st.Lock()
 	oldAdvice, waited := st.majorityLost, st.displaced
-	st.outside, st.displaced, st.majorityLost = notMember(ours, answers), waits, advice
+	st.outside = notMember(ours, answers)
+	st.displaced = waits
+	st.majorityLost = advice
 	st.Unlock()
 	if waits && !waited {
 		j.logger.Warn("the cluster knows this node with another data directory; it has no vote until the leader has replaced that one",

@@ -61,7 +61,10 @@ func (r *Replacer) step(ctx context.Context) error {
 	}
 	conf, index := c.replica.Peers.Configuration()
 	if t != r.term || index != r.index {
-		r.term, r.index, r.since, r.waiting = t, index, time.Now(), map[string]string{}
+		r.term = t
+		r.index = index
+		r.since = time.Now()
+		r.waiting = map[string]string{}
 	}
 	for _, s := range seatsOf(conf.Servers) {
 		changes, obstacle := r.plan(conf.Servers, s)

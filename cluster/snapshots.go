@@ -122,7 +122,9 @@ const (
 // between the last two, and payload the total payload stored.
 func (q *quietLog) due(grown, between, payload, interval int64) bool {
 	if q.since.IsZero() || grown < q.grown || payload-q.payload > quietBytes {
-		q.since, q.grown, q.payload = time.Now(), grown, payload
+		q.since = time.Now()
+		q.grown = grown
+		q.payload = payload
 		return false
 	}
 	return grown > 0 && grown+between >= interval/quietWorth && time.Since(q.since) >= quietFor

@@ -64,10 +64,14 @@ func (c *Cluster) Status() Status {
 		s.ClusterID = c.replica.ClusterID().String()
 	}
 	c.view.st.Lock()
-	s.State, s.Leader, s.LeaderSince, s.Term = strings.ToLower(c.view.st.state.String()), c.view.st.leader, c.view.st.leaderSince, c.view.st.term
+	s.State = strings.ToLower(c.view.st.state.String())
+	s.Leader = c.view.st.leader
+	s.LeaderSince = c.view.st.leaderSince
+	s.Term = c.view.st.term
 	s.Outside = c.view.st.outside && s.Leader == "" // it may have been joined since the last hello
 	if s.Leader == "" {
-		s.Replacing, s.MajorityLost = c.view.st.displaced, c.view.st.majorityLost
+		s.Replacing = c.view.st.displaced
+		s.MajorityLost = c.view.st.majorityLost
 	}
 	c.view.st.Unlock()
 	if in := c.view.instance(); in != nil {
@@ -84,7 +88,8 @@ func (c *Cluster) Status() Status {
 		s.SnapshotIndex = m.StateIndex
 	}
 	s.PayloadComplete, _ = c.view.payloadComplete()
-	s.InDoubt, s.DamagedEntries = c.replica.InDoubt(), c.replica.LostEntries()
+	s.InDoubt = c.replica.InDoubt()
+	s.DamagedEntries = c.replica.LostEntries()
 	if m := c.replica.Snapshots.Pending(); m != nil {
 		s.CatchingUp = m.Until
 	}

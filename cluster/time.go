@@ -103,7 +103,8 @@ func (k *timekeeper) takeOver(t *leaderTerm) error {
 	var others []clock.Reading
 	asked := !k.Clock.Reading().Precise()
 	for known := !asked; !known; {
-		if others, known = k.readings(t); t.ctx.Err() != nil {
+		others, known = k.readings(t)
+		if t.ctx.Err() != nil {
 			return t.ctx.Err()
 		}
 	}
@@ -146,7 +147,8 @@ func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool
 		select {
 		case a := <-answers:
 			got = append(got, a)
-			measured, precise = measured || a.Basis == clock.Measured, a.Precise()
+			measured = measured || a.Basis == clock.Measured
+			precise = a.Precise()
 		case <-soon:
 			soon = nil
 		case <-ctx.Done():

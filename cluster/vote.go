@@ -106,7 +106,9 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 		})
 		return errors.New("its state is ahead of the candidate's log")
 	}
-	self, voters, sure := v.replica.VoterID(), v.replica.Voters(), 0
+	self := v.replica.VoterID()
+	voters := v.replica.Voters()
+	sure := 0
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, id := range voters {
@@ -176,7 +178,8 @@ func (v *voteGuard) endDoubt(why string) {
 	v.logger.Warn("this node is no longer in doubt", "because", why)
 	v.mu.Lock()
 	alarmed := v.alarmed
-	v.barrier, v.alarmed = replica.Position{}, false
+	v.barrier = replica.Position{}
+	v.alarmed = false
 	v.mu.Unlock()
 	if alarmed && v.cfg.Audit != nil {
 		v.cfg.Audit("cluster.elect-in-doubt", "too many voters were in doubt for a normal election, so the longest log leads; entries that only damaged copies held are lost")

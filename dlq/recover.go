@@ -41,7 +41,8 @@ func (v *Volume) recover() error {
 		if err != nil {
 			return err
 		}
-		if v.next = number + 1; s.size > 0 {
+		v.next = number + 1
+		if s.size > 0 {
 			v.addSealed(s, number)
 		}
 	}

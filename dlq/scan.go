@@ -75,6 +75,8 @@ func (v *Volume) eachLineIn(f io.ReaderAt, name string, size int64, fn func(at s
 		if rerr != nil {
 			return nil
 		}
-		buf, long, at.from = buf[:0], false, at.to
+		buf = buf[:0]
+		long = false
+		at.from = at.to
 	}
 }

@@ -199,7 +199,8 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 				if err != nil {
 					return err
 				}
-				grown, line = grown+int64(len(changed)-len(line)), changed
+				grown += int64(len(changed) - len(line))
+				line = changed
 			}
 			return w.add(&next, line, state, timeOf(line))
 		})

@@ -104,7 +104,8 @@ const (
 // that the node can vote and replicate. The volume is then Failing and empty until Probe opens it.
 func Open(dir string, cfg Config) (*Volume, error) {
 	v := &Volume{cfg: cfg.withDefaults(), dir: dir, next: 1, index: newIndex(), refused: map[string]refusal{}}
-	v.fs, v.log = v.cfg.FS, v.cfg.Logger.With("volume", dir)
+	v.fs = v.cfg.FS
+	v.log = v.cfg.Logger.With("volume", dir)
 	v.metrics = newMetrics(v)
 	if cfg.NodeID == "" {
 		return nil, errors.New("open dead-letter volume: no node id")
@@ -128,9 +129,14 @@ func Open(dir string, cfg Config) (*Volume, error) {
 
 // open may be called again after an error; the lock is kept.
 func (v *Volume) open() (err error) {
-	v.sealed, v.next, v.active, v.index = nil, 1, segment{}, newIndex()
+	v.sealed = nil
+	v.next = 1
+	v.active = segment{}
+	v.index = newIndex()
 	defer func() {
-		if v.failing, v.unopened = err, err != nil; v.unopened {
+		v.failing = err
+		v.unopened = err != nil
+		if v.unopened {
 			v.sealed, v.index = nil, newIndex() // do not expose a partial index
 		}
 	}()
@@ -158,7 +164,8 @@ func (v *Volume) checkDirectory() error {
 	if err := errors.Join(v.closeFile(), v.unlock()); err != nil {
 		v.log.Debug("close the files of the previous dead-letter directory", "error", err)
 	}
-	v.lock, v.broken = nil, false
+	v.lock = nil
+	v.broken = false
 	next := v.next + 1
 	err := v.open()
 	v.next = max(v.next, next)
@@ -370,7 +377,9 @@ func (v *Volume) append(channel string, lines []byte) error {
 		if err != nil {
 			return err
 		}
-		v.file, v.active, v.activeSince = f, segment{}, v.cfg.Now()
+		v.file = f
+		v.active = segment{}
+		v.activeSince = v.cfg.Now()
 		v.place = vfs.PathCheck{}
 		v.activeReplaced() // the first look learns the identity of the file
 	}

@@ -108,7 +108,9 @@ func Decompress(h http.Header, wire []byte, body io.Reader, lim Limits) ([]byte,
 	case encoding == "":
 		return wire, nil
 	}
-	limit, grow, work := lim.WithDefaults().BodyBytes, growOf(body), workOf(body)
+	limit := lim.WithDefaults().BodyBytes
+	grow := growOf(body)
+	work := workOf(body)
 	// Work for the whole limit is dear before a signature is known. So the stated size comes first, as a limit of its own.
 	if size := statedSize(encoding, wire); smallBody < size && size < limit {
 		if plain, err := inflate(encoding, wire, size, func() error { return errLimit }, grow, work); !errors.Is(err, errLimit) {

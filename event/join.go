@@ -29,7 +29,9 @@ func (j *Joiner) Add(req *Request, i int) error {
 }
 
 func (j *Joiner) open(req *Request) error {
-	j.from, j.plain, j.starts = nil, req.payload, append(j.starts[:0], 0)
+	j.from = nil
+	j.plain = req.payload
+	j.starts = append(j.starts[:0], 0)
 	if req.compressed {
 		var err error
 		if j.plain, err = decompress(req.payload, req.raw); err != nil {

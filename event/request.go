@@ -89,7 +89,9 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 	if poison != nil && len(poison) != len(events) {
 		return nil, fmt.Errorf("encode batch: %d events, %d poison marks", len(events), len(poison))
 	}
-	size, flags, offset := 0, byte(0), []byte(nil)
+	size := 0
+	flags := byte(0)
+	offset := []byte(nil)
 	for i := range events {
 		if size += recordBound(&events[i]); size > MaxPayloadBytes {
 			return nil, tooLarge(MaxPayloadBytes, "the events with their attributes are larger than the limit of %d bytes", MaxPayloadBytes)
@@ -102,7 +104,9 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 			return nil, fmt.Errorf("encode batch: %w", err)
 		}
 	}
-	envelopes, payload, scratch := getBuffer(len(events)*envelopeSize), getBuffer(size), getBuffer(0)
+	envelopes := getBuffer(len(events) * envelopeSize)
+	payload := getBuffer(size)
+	scratch := getBuffer(0)
 	defer func() { putBuffer(envelopes); putBuffer(payload); putBuffer(scratch) }()
 	for i := range events {
 		e, before := &events[i], len(payload.b)

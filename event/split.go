@@ -113,7 +113,8 @@ func (s *splitter) follow(i, depth int, path []string) int {
 
 // collect reads the array at i.
 func (s *splitter) collect(i, depth int) int {
-	if s.found = true; !s.opens(i, '[') {
+	s.found = true
+	if !s.opens(i, '[') {
 		return s.stop(refuse(BadEvent, "split", "the channel expects an array at %s", s.pointer).at(s.b, i))
 	}
 	return s.array(i, depth, func(at int) int {

@@ -6,7 +6,8 @@ import "unicode/utf8"
 // that forwards logs cannot correct it.
 func (w *wrapper) textLine(line []byte, ordinal int) Event {
 	e := w.wrap(line, "text/plain; charset=utf-8", ordinal)
-	if e.DataKind = DataText; !utf8.Valid(line) {
+	e.DataKind = DataText
+	if !utf8.Valid(line) {
 		e.DataContentType, e.DataKind = "text/plain", DataBinary
 	}
 	return e

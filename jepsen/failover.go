@@ -13,7 +13,9 @@ import (
 
 func failoverCommand() *cobra.Command {
 	o := runner.Defaults()
-	kills, handovers, steady := 50, 10, time.Duration(0)
+	kills := 50
+	handovers := 10
+	steady := time.Duration(0)
 	cmd := &cobra.Command{
 		Use: "failover", Short: "how long writes stop after a leader's death and after its clean shutdown; false elections under full load", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -55,7 +55,9 @@ var lost = []string{"set", "positions", "logs"}
 
 // setUp returns the run of a hunt, without the bug.
 func (h hunt) setUp(o runner.Options) runner.Options {
-	o.Nemesis, o.Time, o.Out = h.nemesis, h.time, ""
+	o.Nemesis = h.nemesis
+	o.Time = h.time
+	o.Out = ""
 	if h.tune != nil {
 		h.tune(&o)
 	}
@@ -94,7 +96,9 @@ func unordered(o *runner.Options) { o.Workload = "letters" }
 // trimmed also deletes the log as early as possible, so a new node needs a snapshot.
 func trimmed(o *runner.Options) {
 	small(o)
-	o.Keep, o.Trailing, o.Think = "0s", 16, 10*time.Millisecond
+	o.Keep = "0s"
+	o.Trailing = 16
+	o.Think = 10 * time.Millisecond
 }
 
 // standing also holds the floor still. Each new node then gets its snapshot exactly at the start of the previous

@@ -75,7 +75,10 @@ func (s scenario) play(cmd *cobra.Command, o runner.Options) outcome {
 	o.Time = o.EnoughTime()
 	dir, v, err := runner.Run(cmd.Context(), o)
 	out := outcomeOf(v, err)
-	out.Scenario, out.Seed, out.Dir, out.Took = o.Name, o.Seed, dir, time.Since(start).Round(time.Second).String()
+	out.Scenario = o.Name
+	out.Seed = o.Seed
+	out.Dir = dir
+	out.Took = time.Since(start).Round(time.Second).String()
 	return out
 }
 

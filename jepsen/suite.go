@@ -138,7 +138,12 @@ func suiteCommand() *cobra.Command {
 					continue
 				}
 				one := o
-				one.Name, one.Nemesis, one.Time, one.Nodes, one.FS, one.Seed = s.name, s.nemesis, s.time, s.nodes, s.fs, o.Seed+uint64(i)
+				one.Name = s.name
+				one.Nemesis = s.nemesis
+				one.Time = s.time
+				one.Nodes = s.nodes
+				one.FS = s.fs
+				one.Seed = o.Seed + uint64(i)
 				one.Out = filepath.Join(root, strings.NewReplacer(" ", "-", ",", "").Replace(s.name))
 				if s.tune != nil {
 					s.tune(&one)

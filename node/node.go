@@ -143,7 +143,8 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	if err != nil {
 		return n, err
 	}
-	n.wal, n.machine = n.storage.WAL, n.storage.Machine
+	n.wal = n.storage.WAL
+	n.machine = n.storage.Machine
 	for _, part := range []struct {
 		name string
 		open func() error

@@ -121,10 +121,12 @@ func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	server := n.server(n.withConsole(n.api, n.clusterSecret), n.api.Longest())
 	servers, served := []*http.Server{server}, make(chan error, 2)
 	info, limited := Info{NodeID: n.cfg.Node.ID, HTTP: listener.Addr().String()}, listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
-	n.descriptors, n.listeners = listen.NewDescriptors(), []*listen.Listener{limited}
+	n.descriptors = listen.NewDescriptors()
+	n.listeners = []*listen.Listener{limited}
 	n.registry.MustRegister(limited.Metric())
 	if sqs != nil {
-		servers, info.SQS = append(servers, n.serveSQS(sqs, served)), sqs.Addr().String()
+		servers = append(servers, n.serveSQS(sqs, served))
+		info.SQS = sqs.Addr().String()
 		n.log.Info("serving queues", "sqs", info.SQS)
 	}
 	n.fitConnections()

@@ -47,7 +47,10 @@ func load(fsys vfs.FS, path string, flag int, tolerate, noMark bool) (*loaded, e
 	}
 	var damage *DamageError
 	if noMark && tolerate && errors.As(err, &damage) && len(dir.segments) > 0 {
-		ld.m, ld.doubt, ld.markLost, err = mark{}, damage, damage, nil
+		ld.m = mark{}
+		ld.doubt = damage
+		ld.markLost = damage
+		err = nil
 	}
 	if err != nil {
 		return nil, err
@@ -152,9 +155,11 @@ func (ld *loaded) scan(k link, tolerate bool) (r scanned) {
 	if err != nil {
 		return scanned{err: err}
 	}
-	sc.sealedAt, sc.noTear = k.sealedAt, ld.doubt
+	sc.sealedAt = k.sealedAt
+	sc.noTear = ld.doubt
 	if ld.m.newest == k.hdr.number && k.hdr.kind != kindRepair {
-		sc.markEnd, sc.closed = ld.m.end, ld.closedAt(k.hdr)
+		sc.markEnd = ld.m.end
+		sc.closed = ld.closedAt(k.hdr)
 	}
 	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
@@ -203,14 +208,18 @@ func (ld *loaded) lose(seg *segment, k link) scanned {
 
 func openFrom(seg *segment, cause *DamageError) *Damage {
 	d := damageOf(cause)
-	d.First, d.OpenEnd = seg.next(), true
+	d.First = seg.next()
+	d.OpenEnd = true
 	return &d
 }
 
 // adopt stores the result of a scan or a salvage.
 func (s *segment) adopt(out *found, rebuilt, cause *DamageError) {
-	s.offsets, s.n, s.end = out.offsets, out.n, max(out.end, 1)
-	s.damage, s.unsound = nil, out.unsound || rebuilt != nil
+	s.offsets = out.offsets
+	s.n = out.n
+	s.end = max(out.end, 1)
+	s.damage = nil
+	s.unsound = out.unsound || rebuilt != nil
 	if rebuilt != nil {
 		s.damage = append(s.damage, damageOf(rebuilt))
 	}

@@ -221,7 +221,9 @@ func (l *Log) GetHead(index uint64, out *raft.Log) (left int, err error) {
 		return 0, err
 	}
 	*out = raft.Log{}
-	left, h.dataLen, h.extLen = h.payload(), 0, 0
+	left = h.payload()
+	h.dataLen = 0
+	h.extLen = 0
 	h.fill(out, nil)
 	return left, nil
 }
@@ -312,7 +314,9 @@ func (l *Log) Stats() Stats {
 	s.ReserveBytes = l.space.reserve.Load()
 	s.DiskBytes = s.RetainedBytes + int64(s.Spares)*l.cfg.SegmentBytes + s.ReserveBytes
 	s.MaxBytes, s.SegmentBytes = l.cfg.MaxBytes, l.cfg.SegmentBytes
-	s.FreeBytes, s.LowWater, s.LowWaterBytes = l.space.free.Load(), l.space.low.Load(), l.lowWater()
+	s.FreeBytes = l.space.free.Load()
+	s.LowWater = l.space.low.Load()
+	s.LowWaterBytes = l.lowWater()
 	s.Quarantined = l.quarantined
 	return s
 }

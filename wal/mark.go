@@ -234,6 +234,8 @@ func (w *marker) write(m mark) error {
 	if err := w.file.Sync(); err != nil {
 		return err
 	}
-	w.last, w.redo, w.both = m, false, both
+	w.last = m
+	w.redo = false
+	w.both = both
 	return nil
 }

@@ -126,7 +126,9 @@ func (l *Log) ensureMark(ld *loaded) error {
 		l.log.Error("the log's mark is lost and was recreated; the log's former length is unknown", "error", ld.markLost, "last", l.mu.last)
 		ld.m = mark{first: oldest.number, newest: newest.number, gen: newest.gen, end: 1, lastIndex: newest.start - 1, lastTerm: newest.prevTerm, head: newest.copy()}
 		if l.mu.stuck == nil {
-			ld.m.end, ld.m.lastIndex, ld.m.lastTerm = newest.end, l.mu.last, l.mu.lastTerm
+			ld.m.end = newest.end
+			ld.m.lastIndex = l.mu.last
+			ld.m.lastTerm = l.mu.lastTerm
 		}
 		slots = 1
 	} else if !ld.fresh {
@@ -142,9 +144,15 @@ func (l *Log) ensureMark(ld *loaded) error {
 func (l *Log) adopt(ld *loaded) {
 	r := &l.recovery
 	*r = ld.tornAt
-	r.Entries, r.MarkIndex, r.MarkTerm, r.MarkBadSlot, r.MarkLost = ld.entries, ld.m.lastIndex, ld.m.lastTerm, ld.doubt, ld.markLost
+	r.Entries = ld.entries
+	r.MarkIndex = ld.m.lastIndex
+	r.MarkTerm = ld.m.lastTerm
+	r.MarkBadSlot = ld.doubt
+	r.MarkLost = ld.markLost
 	l.setSegmentsLocked(ld.segs)
-	l.mu.loose, l.mu.openEnd, l.mu.stuck = ld.loose, ld.openEnd, ld.stuck()
+	l.mu.loose = ld.loose
+	l.mu.openEnd = ld.openEnd
+	l.mu.stuck = ld.stuck()
 	if len(ld.segs) == 0 {
 		return
 	}

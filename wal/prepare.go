@@ -228,7 +228,9 @@ func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segmen
 		start: start, prevTerm: prevTerm, created: time.Now().UnixNano(),
 	}
 	if prev != nil {
-		h.prev, h.prevGen, h.prevEnd = prev.number, prev.gen, prev.end
+		h.prev = prev.number
+		h.prevGen = prev.gen
+		h.prevEnd = prev.end
 		h.prevCopy = prev.copy()
 	}
 	path := filepath.Join(l.dir, segmentName(h.number))

@@ -56,7 +56,8 @@ func (w *repairer) write(tmp string) (err error) {
 				return err
 			}
 		}
-		w.batch, w.bytes = append(w.batch, e), w.bytes+size
+		w.batch = append(w.batch, e)
+		w.bytes += size
 	}
 	if err := w.flush(); err != nil {
 		return err

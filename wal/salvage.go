@@ -77,7 +77,8 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 		return sv.limit(), sv.lose(sv.liveEnd, cause)
 	}
 	if short {
-		sv.out.open, sv.out.closed = true, 0
+		sv.out.open = true
+		sv.out.closed = 0
 	}
 	if sv.out.closed > 0 {
 		p = sv.out.closed
@@ -108,7 +109,9 @@ func (sv *salvager) take(h *recordHeader, pos int, good bool) {
 			Known: true, Term: h.term, PayloadCRC: h.payloadCRC, Err: errPayloadCRC,
 		}
 		if h.hole() {
-			d.Kind, d.Known, d.Err = DamageHole, h.flags&recordHoleKnown != 0, errHole
+			d.Kind = DamageHole
+			d.Known = h.flags&recordHoleKnown != 0
+			d.Err = errHole
 		}
 		sv.out.damage = addDamage(sv.out.damage, d)
 		sv.out.offsets = append(sv.out.offsets, sv.prevEnd)
@@ -204,9 +207,13 @@ func (sv *salvager) region(p, q uint32, bound uint64, cause *DamageError) (uint3
 // segment: are the entries that were here known to the last one?
 func (r *region) finish(padded bool, cause *DamageError) (uint32, error) {
 	sv := r.sv
-	end, last, known := r.end, r.last, r.last > 0
+	end := r.end
+	last := r.last
+	known := r.last > 0
 	if found := (sv.prevEnd + blockData - 1) / blockData; padded && found >= end {
-		end, last, known = found, 0, true
+		end = found
+		last = 0
+		known = true
 	}
 	if known && end >= sv.markEnd && sv.noTear == nil && r.written(end) {
 		clean, err := sv.cleanFrom(end)

@@ -332,7 +332,8 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 		if err := s.collect(&out, &b, index, liveEnd); err != nil {
 			return out, err
 		}
-		index, p = s.hdr.start+uint64(out.n), p+b.blocks
+		index = s.hdr.start + uint64(out.n)
+		p += b.blocks
 	}
 }
 
@@ -355,7 +356,8 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 			return errHole
 		}
 		out.offsets = append(out.offsets, uint32(at+pos))
-		out.n, out.lastTerm = out.n+1, h.term
+		out.n++
+		out.lastTerm = h.term
 		return nil
 	})
 	out.offsets = append(out.offsets, uint32(end))

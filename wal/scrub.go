@@ -122,7 +122,8 @@ func (l *Log) scrubSegment(ctx context.Context, limit *rate.Limiter, seg, next *
 	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
 	if errors.As(err, &damage) {
-		if out, err = sc.salvage(k.liveEnd, damage); cause == nil {
+		out, err = sc.salvage(k.liveEnd, damage)
+		if cause == nil {
 			cause = damage
 		}
 	}
@@ -172,7 +173,10 @@ func (l *Log) scrubbed(seg *segment, out *found, cause *DamageError) []Damage {
 		now := segment{segmentHeader: seg.segmentHeader}
 		now.adopt(out, header, cause)
 		now.cutLocked(seg.next()) // a suffix may have gone meanwhile
-		seg.offsets, seg.n, seg.damage, seg.unsound = now.offsets, now.n, now.damage, true
+		seg.offsets = now.offsets
+		seg.n = now.n
+		seg.damage = now.damage
+		seg.unsound = true
 		l.metrics.scrubDamages.Add(float64(len(seg.damage)))
 		for _, d := range seg.damage {
 			l.log.Error("log is damaged", "damage", d.String())

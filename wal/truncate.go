@@ -134,7 +134,9 @@ func (l *Log) Reset(index, term uint64) error {
 	for _, old := range l.mu.segs {
 		old.quarantine = old.unsound || len(old.damage) > 0
 	}
-	l.mu.stuck, l.mu.openEnd, l.mu.owed = nil, nil, 0
+	l.mu.stuck = nil
+	l.mu.openEnd = nil
+	l.mu.owed = 0
 	l.writer.pending = nil
 	l.mu.doomed = append(l.mu.doomed, l.mu.segs...)
 	l.setSegmentsLocked([]*segment{seg})

@@ -133,7 +133,8 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 	if err != nil {
 		return err
 	}
-	s.sealedAt, s.noTear = k.sealedAt, doubt
+	s.sealedAt = k.sealedAt
+	s.noTear = doubt
 	if m.newest == k.hdr.number && k.hdr.kind != kindRepair {
 		s.markEnd = m.end
 	}
@@ -229,7 +230,8 @@ func (w *walker) batch(s *scanner, b *batch, liveEnd uint64) (next uint64, err e
 		if liveEnd > 0 && h.index >= liveEnd {
 			return errStop
 		}
-		next, w.skipped = h.index+1, false
+		next = h.index + 1
+		w.skipped = false
 		if h.hole() {
 			w.damaged(s.damage(b.start, h.index, DamageHole, "%w", errHole))
 			return nil

@@ -57,7 +57,9 @@ func panel(r *results, setups []string, figure string) string {
 	fmt.Fprintf(&b, `<text y="12" font-size="14" font-weight="bold">%s</text><text y="29" fill="#59636e">%s, %s is better</text>`+"\n",
 		html.EscapeString(title), html.EscapeString(unit), better)
 	for i, setup := range setups {
-		colour, value, y := "#afb8c1", r.of(setup, figure), titleHeight+i*barPitch
+		colour := "#afb8c1"
+		value := r.of(setup, figure)
+		y := titleHeight + i*barPitch
 		if setup == thisBuild {
 			colour = "#0969da"
 		}

@@ -99,7 +99,9 @@ func (p *penstock) emissions(ctx context.Context, o options, b *strings.Builder)
 			if err != nil {
 				return err
 			}
-			rate, cpu, client = append(rate, e.Rate), append(cpu, e.Per100k), append(client, e.ClientCPU/e.Delivered*1e5)
+			rate = append(rate, e.Rate)
+			cpu = append(cpu, e.Per100k)
+			client = append(client, e.ClientCPU/e.Delivered*1e5)
 			fmt.Fprintf(os.Stderr, "emit %-40s %9.0f/s %6.2f CPU s per 100k\n", r.name, e.Rate, e.Per100k)
 		}
 		fmt.Fprintf(b, "| %s | %.0f | %.2f | %.2f |\n", r.name, median(rate), median(cpu), median(client))

@@ -52,7 +52,8 @@ func compareFilters(ctx context.Context, o options) (string, error) {
 				if err != nil {
 					return fmt.Errorf("%s: %w", r.name, err)
 				}
-				rates[i], cpu[i] = append(rates[i], run.rate), append(cpu[i], run.cpu)
+				rates[i] = append(rates[i], run.rate)
+				cpu[i] = append(cpu[i], run.cpu)
 			}
 		}
 		return nil

@@ -61,7 +61,8 @@ func (p *penstock) start(dir string) error {
 	}
 	p.http = nil
 	for i, n := range nodes {
-		if n.Env = p.env; p.sqs != nil {
+		n.Env = p.env
+		if p.sqs != nil {
 			n.Env = append([]string{"PENSTOCK_NODE_SQS=" + p.sqs[i]}, p.env...)
 		}
 		if p.handicap.roundTrip > 0 {
@@ -69,7 +70,8 @@ func (p *penstock) start(dir string) error {
 			if err != nil {
 				return err
 			}
-			p.proxies, n.Raft = append(p.proxies, proxy), proxy.Addr().String()
+			p.proxies = append(p.proxies, proxy)
+			n.Raft = proxy.Addr().String()
 		}
 		started, err := n.Start(server, "--advertise", n.Raft)
 		if err != nil {

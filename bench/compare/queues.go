@@ -82,7 +82,8 @@ func measureQueue(ctx context.Context, o options, q workQueue, n note) error {
 func workOff(ctx context.Context, q workQueue, worker, messages int) error {
 	for messages > 0 {
 		got, err := q.work(ctx, worker, messages)
-		if messages -= got; got == 0 || err != nil {
+		messages -= got
+		if got == 0 || err != nil {
 			return cmp.Or(err, errors.New("the queue lacks messages"))
 		}
 	}

@@ -138,7 +138,10 @@ func runRaft(i int, dir, store string, addresses []string) error {
 	}
 	cfg := raft.DefaultConfig()
 	cfg.LocalID, cfg.Logger = raft.ServerID(fmt.Sprint(i)), hclog.NewNullLogger()
-	cfg.MaxAppendEntries, cfg.BatchApplyCh, cfg.SnapshotThreshold, cfg.NoLegacyTelemetry = 1024, true, 1<<20, true
+	cfg.MaxAppendEntries = 1024
+	cfg.BatchApplyCh = true
+	cfg.SnapshotThreshold = 1 << 20
+	cfg.NoLegacyTelemetry = true
 	r, err := raft.NewRaft(cfg, nothing{}, cache, stable, raft.NewDiscardSnapshotStore(), trans)
 	if err != nil {
 		return err

@@ -39,7 +39,8 @@ func compareSlow(ctx context.Context, o options) (string, error) {
 			return "", err
 		}
 		one, many := h.prefix+oneInFlight+latency, h.prefix+manyInFlight+perSecond
-		claims, drawn = append(claims, r.noWorse(one), r.noWorse(many), r.noWorse(h.prefix+inBatches+perSecond)), append(drawn, one, many)
+		claims = append(claims, r.noWorse(one), r.noWorse(many), r.noWorse(h.prefix+inBatches+perSecond))
+		drawn = append(drawn, one, many)
 	}
 	text := roundsCaption(o) + claimTable(claims) + "\n" + r.table(oldBuild, oldAgain, physics)
 	return text, drawChart(o.doc, "slow", &r, []string{thisBuild, oldBuild, physics}, drawn...)
@@ -121,7 +122,9 @@ func roundTripTime(added, length time.Duration) (time.Duration, error) {
 		return 0, err
 	}
 	defer c.Close()
-	began, trips, b := time.Now(), 0, []byte{0}
+	began := time.Now()
+	trips := 0
+	b := []byte{0}
 	for ; err == nil && time.Since(began) < length; trips++ {
 		if _, err = c.Write(b); err == nil {
 			_, err = c.Read(b)

@@ -133,7 +133,8 @@ func tracesTable(first, second series, name string, other series, ratioOf func(o
 		var costs, gaps []float64
 		for run := range first {
 			a, b := first[run][i].value, second[run][i].value
-			costs, gaps = append(costs, ratioOf((a+b)/2, other[run][i].value)-1), append(gaps, 2*(a-b)/(a+b))
+			costs = append(costs, ratioOf((a+b)/2, other[run][i].value)-1)
+			gaps = append(gaps, 2*(a-b)/(a+b))
 		}
 		cost, noise := median(costs), math.Abs(median(gaps))
 		verdict := "holds"

@@ -82,7 +82,10 @@ func (d *destination) measure(ctx context.Context, t traffic, path route, length
 	onTheirWay := int64(max(1000, 100*t.batch))
 	before := familyCPU(path.servers)
 	d.mu.Lock()
-	d.room, d.arrived, d.acknowledged, d.webhooks = semaphore.NewWeighted(onTheirWay), startStopwatch(), startStopwatch(), 0
+	d.room = semaphore.NewWeighted(onTheirWay)
+	d.arrived = startStopwatch()
+	d.acknowledged = startStopwatch()
+	d.webhooks = 0
 	d.mu.Unlock()
 	if err := d.produce(ctx, t, path, length); err != nil {
 		return trip{}, err

@@ -53,7 +53,10 @@ func (c *Clock) timeLocked() int64 {
 }
 
 func (c *Clock) setLocked(at int64, off time.Duration) {
-	c.at, c.ref, c.off, c.rate = at, c.src.SinceBoot(), off, 1
+	c.at = at
+	c.ref = c.src.SinceBoot()
+	c.off = off
+	c.rate = 1
 }
 
 // Lead starts a leader's clock at now, the result of Decide, but never before an instant that Now has
@@ -62,7 +65,8 @@ func (c *Clock) Lead(now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.setLocked(max(now, c.last), 0)
-	c.basis, c.told = Measured, true
+	c.basis = Measured
+	c.told = true
 }
 
 // Steer slews a leader's clock towards the voters' wall clocks if a majority of them agree.
@@ -87,7 +91,8 @@ func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 		return
 	}
 	c.setLocked(at, off)
-	c.basis, c.told = Measured, true
+	c.basis = Measured
+	c.told = true
 }
 
 // Saved is a reading that outlives the process.
@@ -111,11 +116,16 @@ func (c *Clock) restore(s Saved) {
 		return
 	}
 	if s.Boot != "" && s.Boot == c.src.Boot && s.SinceBoot <= c.src.SinceBoot() {
-		c.at, c.ref, c.off, c.basis = s.Time, s.SinceBoot, saveSlack, Measured
+		c.at = s.Time
+		c.ref = s.SinceBoot
+		c.off = saveSlack
+		c.basis = Measured
 		return
 	}
 	if off := c.src.Wall().UnixNano() - s.Wall; off >= 0 {
-		c.at, c.ref, c.basis = s.Time+off, c.src.SinceBoot(), ByWall
+		c.at = s.Time + off
+		c.ref = c.src.SinceBoot()
+		c.basis = ByWall
 		return
 	}
 	c.basis = Unknown // a wall clock that went back says nothing of the outage

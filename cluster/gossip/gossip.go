@@ -76,9 +76,14 @@ type Gossip struct {
 func Start(cfg Config) (*Gossip, error) {
 	g := &Gossip{cfg: cfg, byName: map[string]Node{}, trans: newTransport(cfg)}
 	mc := memberlist.DefaultLANConfig()
-	mc.Name, mc.Label, mc.Transport = cfg.Self.name(), cfg.Label, g.trans
+	mc.Name = cfg.Self.name()
+	mc.Label = cfg.Label
+	mc.Transport = g.trans
 	mc.Keyring = cfg.Keys.ring
-	mc.Delegate, mc.Events, mc.Alive, mc.Conflict = (*delegate)(g), (*delegate)(g), (*delegate)(g), (*delegate)(g)
+	mc.Delegate = (*delegate)(g)
+	mc.Events = (*delegate)(g)
+	mc.Alive = (*delegate)(g)
+	mc.Conflict = (*delegate)(g)
 	mc.TCPTimeout = 5 * time.Second
 	mc.EnableCompression = false // messages are short and mostly random
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)

@@ -79,15 +79,19 @@ func decodeMeta(b []byte) (Meta, error) {
 		if n <= 0 {
 			return m, errMeta
 		}
-		numbers[i], b = v, b[n:]
+		numbers[i] = v
+		b = b[n:]
 	}
-	m.Incarnation, m.FeatureMin, m.FeatureMax = numbers[0], uint32(numbers[1]), uint32(numbers[2])
+	m.Incarnation = numbers[0]
+	m.FeatureMin = uint32(numbers[1])
+	m.FeatureMax = uint32(numbers[2])
 	for _, s := range []*string{&m.ID, &m.Raft, &m.Version, &m.Zone, &m.HTTP} {
 		v, n := binary.Uvarint(b)
 		if n <= 0 || v > maxText || uint64(len(b)-n) < v {
 			return m, errMeta
 		}
-		*s, b = string(b[n:n+int(v)]), b[n+int(v):]
+		*s = string(b[n : n+int(v)])
+		b = b[n+int(v):]
 	}
 	if m.ID == "" || len(m.ID) > 63 {
 		return m, errMeta

@@ -62,7 +62,8 @@ func (p *pipeline) current() progress {
 func (p *pipeline) update(change func(*progress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if change(&p.progress); p.progress.tellable() > p.progress.told {
+	change(&p.progress)
+	if p.progress.tellable() > p.progress.told {
 		loop.Poke(p.noticeDue)
 	}
 }
@@ -104,7 +105,8 @@ func (p *pipeline) nextNotice() (q raft.AppendEntriesRequest, ok bool) {
 	p.update(func(s *progress) {
 		q = s.matched
 		q.LeaderCommitIndex = s.tellable()
-		ok, s.told = q.LeaderCommitIndex > s.told, max(s.told, q.LeaderCommitIndex)
+		ok = q.LeaderCommitIndex > s.told
+		s.told = max(s.told, q.LeaderCommitIndex)
 	})
 	return q, ok
 }

@@ -75,7 +75,8 @@ func (p *Pacer) Ended(bytes int, took time.Duration, committed bool) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.open, p.mu.moved = max(0, p.mu.open-1), now // of an earlier term: not counted any more
+	p.mu.open = max(0, p.mu.open-1) // of an earlier term: not counted any more
+	p.mu.moved = now
 	if !committed {
 		return
 	}
@@ -103,7 +104,10 @@ func (p *Pacer) adjustLocked(now time.Time) {
 		return
 	}
 	took, number, bytes := p.mu.took, p.mu.number, p.mu.bytes
-	p.mu.looked, p.mu.took, p.mu.number, p.mu.bytes = now, 0, 0, 0
+	p.mu.looked = now
+	p.mu.took = 0
+	p.mu.number = 0
+	p.mu.bytes = 0
 	p.mu.growth += (float64(bytes)/since.Seconds() - p.mu.growth) / 8
 	if now.Sub(p.mu.sent) > paceIdle {
 		return
@@ -154,7 +158,8 @@ func (p *Pacer) latencyLimitLocked() time.Duration {
 func (p *Pacer) wait(peer string, bytes int, done <-chan struct{}) {
 	now := time.Now()
 	p.mu.Lock()
-	p.mu.sent, p.mu.peers[peer] = now, now
+	p.mu.sent = now
+	p.mu.peers[peer] = now
 	p.adjustLocked(now)
 	at := p.mu.next
 	if at.Before(now) {

@@ -345,7 +345,8 @@ func (c *contacts) Note(peer string, term uint64, sent time.Time) {
 		return
 	}
 	if term > c.term || c.sent == nil {
-		c.term, c.sent = term, map[string]time.Time{}
+		c.term = term
+		c.sent = map[string]time.Time{}
 	}
 	if sent.After(c.sent[peer]) {
 		c.sent[peer] = sent

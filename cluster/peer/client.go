@@ -149,7 +149,9 @@ func (a answer) result(node, method string) ([]byte, error) {
 	case statusAbandoned:
 		e.Started, e.Err = true, errAbandoned
 	default:
-		e.Started, e.Remote, e.Err = true, true, errors.New(string(a.body))
+		e.Started = true
+		e.Remote = true
+		e.Err = errors.New(string(a.body))
 	}
 	return nil, e
 }

@@ -93,7 +93,8 @@ func (p *connTable) remove(n *inbound) {
 		return
 	}
 	p.proven--
-	if p.peers[n.peer] = slices.Delete(of, i, i+1); len(of) == 1 {
+	p.peers[n.peer] = slices.Delete(of, i, i+1)
+	if len(of) == 1 {
 		delete(p.peers, n.peer)
 	}
 }

@@ -104,7 +104,8 @@ func ReadGrowing(r io.Reader, n int) ([]byte, error) {
 	at := 0
 	for {
 		read, err := io.ReadFull(r, b[at:])
-		if at += read; err != nil {
+		at += read
+		if err != nil {
 			return nil, err
 		}
 		if at == n {

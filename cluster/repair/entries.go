@@ -191,7 +191,8 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 		if size += entryHeader + len(e.Data) + len(e.Extensions); size > maxAnswerBytes && len(out.entries) > 0 {
 			break
 		}
-		out.entries, out.next = append(out.entries, e), i+1
+		out.entries = append(out.entries, e)
+		out.next = i + 1
 	}
 	if len(out.entries) > 0 {
 		r.logger.Info("sending entries for a repair", "peer", from, "first", out.entries[0].Index, "last", out.entries[len(out.entries)-1].Index)

@@ -124,7 +124,8 @@ func decodeRepairAnswer(b []byte) (*repairAnswer, error) {
 		if ext > 0 {
 			e.Extensions = b[data : data+ext : data+ext]
 		}
-		l.entries, b = append(l.entries, e), b[data+ext:]
+		l.entries = append(l.entries, e)
+		b = b[data+ext:]
 	}
 	return l, nil
 }

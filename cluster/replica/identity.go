@@ -74,9 +74,12 @@ func openIdentity(dir datadir.Dir, nodeID, clusterName string, tagged bool) (*Id
 	}
 	f := newIdentityFile(dir)
 	return f, f.Update(func(id *Identity) {
-		id.NodeID, id.ClusterName, id.Directory = nodeID, clusterName, uid.New()
+		id.NodeID = nodeID
+		id.ClusterName = clusterName
+		id.Directory = uid.New()
 		if tagged {
-			id.Voter, id.NewVoter = peer.NewVoterID(nodeID), true
+			id.Voter = peer.NewVoterID(nodeID)
+			id.NewVoter = true
 		}
 	})
 }

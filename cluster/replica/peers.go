@@ -239,7 +239,10 @@ func (b *PeerStore) UpdateSecondHand(p Peer) {
 		b.pruneLocked(p.ID)
 	case k.Incarnation >= p.Incarnation && k.Raft != "":
 	case k.Directory.IsZero():
-		k.Incarnation, k.Raft, k.Gossip, k.HTTP = p.Incarnation, p.Raft, p.Gossip, p.HTTP
+		k.Incarnation = p.Incarnation
+		k.Raft = p.Raft
+		k.Gossip = p.Gossip
+		k.HTTP = p.HTTP
 		k.FeatureMax = p.FeatureMax
 	case p.Gossip != k.Gossip:
 		k.Elsewhere = p.Gossip

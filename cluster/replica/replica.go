@@ -116,7 +116,8 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 		return nil, nil, err
 	}
 	if r.Peers, err = OpenPeers(r.Dir, r.NodeID, false, r.PeerMoved, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
-		r.Peers, damaged = newPeerStore(r.Dir, r.NodeID, r.PeerMoved, r.Fatal), append(damaged, PeersName)
+		r.Peers = newPeerStore(r.Dir, r.NodeID, r.PeerMoved, r.Fatal)
+		damaged = append(damaged, PeersName)
 	} else if err != nil {
 		return nil, nil, err
 	}

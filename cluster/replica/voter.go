@@ -23,7 +23,10 @@ func (r *Replica) MayRenew() bool { return r.Certified && !r.OnlyVoter() }
 // configuration, so its votes and acknowledgements count for nothing until a leader has promoted it.
 func (r *Replica) Renew(why string) error {
 	old := r.VoterID()
-	if err := r.Identity.Update(func(id *Identity) { id.Voter, id.NewVoter = peer.NewVoterID(r.NodeID), true }); err != nil {
+	if err := r.Identity.Update(func(id *Identity) {
+		id.Voter = peer.NewVoterID(r.NodeID)
+		id.NewVoter = true
+	}); err != nil {
 		return fmt.Errorf("save a new voter id: %w", err)
 	}
 	r.Logger.Warn("this node has taken a new voter id, and has no vote until the leader has replaced the old one",

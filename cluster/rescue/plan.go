@@ -29,7 +29,8 @@ func (r *recovering) inspect() error {
 	state, stateTerm := r.replica.State.Applied()
 	terms := map[uint64]uint64{state: stateTerm}
 	for _, m := range r.replica.Snapshots.All() {
-		state, terms[m.StateIndex] = max(state, m.StateIndex), m.StateTerm
+		state = max(state, m.StateIndex)
+		terms[m.StateIndex] = m.StateTerm
 	}
 	if term, err := r.replica.Log.RawTermOf(state); err == nil && term != terms[state] { // after a fetched snapshot
 		return datadir.LogDamaged("entry %d has term %d in the log and %d in the state: the log ends with entries that were never committed; %s",
@@ -114,7 +115,8 @@ func (r *recovering) doubted() *Doubt {
 	}
 	d.Reached = max(d.Reached, r.noted.Index)
 	if r.replica.InDoubt() {
-		d.Why, d.Reached = note.Why, max(note.Until, d.Reached)
+		d.Why = note.Why
+		d.Reached = max(note.Until, d.Reached)
 		if s := note.Since; s > 0 {
 			d.Since = time.Unix(s, 0).UTC()
 		}
@@ -156,7 +158,9 @@ func (r *recovering) damage(state uint64) {
 		r.plan.Holes = append(r.plan.Holes, LostEntries{reached + 1, state})
 	}
 	if u := r.cfg.Unknown; u != nil && (r.plan.CutAt == 0 || u.Index < r.plan.CutAt) {
-		r.plan.Unknown, r.plan.CutAt, r.plan.cut = u, u.Index, u.Index-1
+		r.plan.Unknown = u
+		r.plan.CutAt = u.Index
+		r.plan.cut = u.Index - 1
 	}
 }
 

@@ -65,7 +65,9 @@ func (x *Export) open(takeSnapshot func() error) (err error) {
 	if err != nil {
 		return err
 	}
-	x.Index, x.Term, x.file = m.StateIndex, m.StateTerm, file
+	x.Index = m.StateIndex
+	x.Term = m.StateTerm
+	x.file = file
 	x.State = io.NewSectionReader(data, StateHeaderLen, m.Size-StateHeaderLen)
 	return nil
 }

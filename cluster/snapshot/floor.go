@@ -92,7 +92,8 @@ func (k *Floor) pin(m *Meta) (label, term uint64, p *floorPin, err error) {
 	if label > m.StateIndex {
 		return 0, 0, nil, fmt.Errorf("the log begins above its state at %d", m.StateIndex)
 	}
-	if term = m.StateTerm; label != m.StateIndex {
+	term = m.StateTerm
+	if label != m.StateIndex {
 		if term, err = k.log.TermOf(label); err != nil {
 			return 0, 0, nil, fmt.Errorf("read the term at %d: %w", label, err)
 		}
@@ -111,7 +112,8 @@ func (p *floorPin) release() {
 func (p *floorPin) assign(peer string) {
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
-	p.peer, p.progress = peer, time.Now()
+	p.peer = peer
+	p.progress = time.Now()
 }
 
 // read notes that the peer took another piece, or with io.EOF all there is.
@@ -126,7 +128,8 @@ func (p *floorPin) read(err error) {
 func (p *floorPin) readerClosed() {
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
-	p.open, p.progress = false, time.Now()
+	p.open = false
+	p.progress = time.Now()
 	if p.peer == "" {
 		delete(p.keeper.mu.pins, p)
 	}
@@ -144,7 +147,8 @@ func (k *Floor) Reached(peer string, base, last uint64) {
 		if last >= p.target {
 			delete(k.mu.pins, p)
 		} else if last > p.reached {
-			p.reached, p.progress = last, time.Now()
+			p.reached = last
+			p.progress = time.Now()
 		}
 	}
 }

@@ -29,7 +29,8 @@ type Sink struct {
 // Local announces a snapshot of this node's own state at (index, term). gen is the store's generation from before
 // the state was frozen.
 func (k *Sink) Local(index, term, gen uint64) error {
-	k.isLocal, k.gen = true, gen
+	k.isLocal = true
+	k.gen = gen
 	k.Meta.StateIndex, k.Meta.StateTerm = index, term
 	k.Meta.LabelIndex, k.Meta.LabelTerm = 0, 0
 	_, err := k.w.Write(EncodeStateHeader(index, term))

@@ -54,7 +54,9 @@ Required roles: viewer and producer, and admin to create the channel.`,
 			if err := size.UnmarshalText([]byte(f.size)); err != nil {
 				return usageError{fmt.Errorf("--size %q: want a size with a unit, such as 1KiB", f.size)}
 			}
-			f.cfg.Size, f.cfg.Channel, f.cfg.Timeout = int(size), "bench", a.timeout
+			f.cfg.Size = int(size)
+			f.cfg.Channel = "bench"
+			f.cfg.Timeout = a.timeout
 			if len(list) == 1 {
 				f.cfg.Channel = list[0]
 			}

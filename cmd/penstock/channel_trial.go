@@ -111,7 +111,8 @@ func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) ([]trialJSO
 		if t.Ingest, t.Reason, err = s.ingest(ctx, &checker, fsm.ChannelInfo{Spec: *ch}); err != nil {
 			return nil, fmt.Errorf("event %s: %w", s.name, err)
 		}
-		if t.Type = s.event.Type; !s.event.ServerID {
+		t.Type = s.event.Type
+		if !s.event.ServerID {
 			t.ID = s.event.ID
 		}
 		in := filter.NewInput(s.event)

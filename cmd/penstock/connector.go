@@ -114,7 +114,9 @@ acknowledges some, and finally cleans up as for a deleted source.`,
 			}
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
-			o.Executable, o.Connector, o.Logger = list[0], list[1], slog.New(slog.NewTextHandler(a.stderr, nil))
+			o.Executable = list[0]
+			o.Connector = list[1]
+			o.Logger = slog.New(slog.NewTextHandler(a.stderr, nil))
 			results, err := conformance.Run(ctx, o)
 			if err != nil {
 				return err

@@ -163,7 +163,10 @@ func devConfig(o devOptions, i int) config.Config {
 	c := config.Default()
 	c.Node.ID = "n" + strconv.Itoa(i+1)
 	c.Node.DataDir = filepath.Join(o.data, c.Node.ID)
-	c.Node.HTTP, c.Node.Raft, c.Node.Gossip, c.Node.Debug = addr(i, 0), addr(i, 1), addr(i, 2), addr(i, 3)
+	c.Node.HTTP = addr(i, 0)
+	c.Node.Raft = addr(i, 1)
+	c.Node.Gossip = addr(i, 2)
+	c.Node.Debug = addr(i, 3)
 	if i == 0 {
 		c.Node.SQS = addr(0, sqsPort)
 	}

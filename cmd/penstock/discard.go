@@ -86,13 +86,15 @@ func countDiscard(ctx context.Context, c *client.Client, r apitype.DiscardReques
 	if err != nil {
 		return nil, 0, err
 	}
-	parts, r.DryRun = []discarded{}, true
+	parts = []discarded{}
+	r.DryRun = true
 	for _, r.Emitter = range names {
 		count, err := scanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
 		if err != nil {
 			return nil, 0, err
 		}
-		parts, total = append(parts, discarded{r.Emitter, count}), total+count.Selected
+		parts = append(parts, discarded{r.Emitter, count})
+		total += count.Selected
 	}
 	return parts, total, nil
 }
@@ -119,7 +121,9 @@ func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.Di
 	var done uint64
 	for i := range parts {
 		d := &parts[i]
-		r.Emitter, r.Until, r.AtMost = d.Emitter, d.Until, d.Selected
+		r.Emitter = d.Emitter
+		r.Until = d.Until
+		r.AtMost = d.Selected
 		for d.Remaining = d.Selected; d.Remaining > 0; {
 			bar.show(done, total, "discarded "+words.Number(done)+" of "+words.Count(total, "event"))
 			step, err := scanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
@@ -130,7 +134,9 @@ func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.Di
 				return fmt.Errorf("discard at %s/%s: %w (to go on, repeat the command with --emitter %[2]s --until %[4]s)", r.Channel, d.Emitter, err, d.Until)
 			}
 			done += step.Discarded
-			d.Discarded.Discarded, d.InReplay, d.Remaining = d.Discarded.Discarded+step.Discarded, step.InReplay, step.Remaining
+			d.Discarded.Discarded += step.Discarded
+			d.InReplay = step.InReplay
+			d.Remaining = step.Remaining
 		}
 	}
 	return nil

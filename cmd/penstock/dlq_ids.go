@@ -43,7 +43,9 @@ type actResults struct {
 
 func (r *actResults) add(part apitype.ActResult) {
 	if r.Counts == nil {
-		r.Intent, r.RequestID, r.Counts = part.Intent, part.RequestID, map[string]int{}
+		r.Intent = part.Intent
+		r.RequestID = part.RequestID
+		r.Counts = map[string]int{}
 	} else if part.Intent != "" {
 		r.MoreIntents = append(r.MoreIntents, part.Intent)
 	}

@@ -41,7 +41,9 @@ func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLe
 		var more bool
 		f.State = stateParked
 		parked, more, err = firstLetters(ctx, c, f)
-		out["parked"], letters, cut = parked, slices.Concat(letters, parked), cut || more
+		out["parked"] = parked
+		letters = slices.Concat(letters, parked)
+		cut = cut || more
 	}
 	if err == nil && len(letters) == 0 {
 		err = checkNames(ctx, c, f.Selector)

@@ -84,7 +84,9 @@ func (a *app) look(ctx context.Context, ready bool) (states []nodeHealth, all bo
 		}
 		state := nodeHealth{Addr: addr, OK: true}
 		if err := ask(ctx); err != nil {
-			state.OK, state.Reason, all = false, err.Error(), false
+			state.OK = false
+			state.Reason = err.Error()
+			all = false
 			p, answered := client.AsProblem(err)
 			state.Standby = answered && p.Standby != ""
 		}

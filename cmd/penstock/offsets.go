@@ -105,7 +105,9 @@ func exportOffsets(ctx context.Context, cfg config.Config) (*offsetsExport, erro
 func (e *offsetsExport) add(item offsets.Item) {
 	switch source := item.Key.Channel + "/" + item.Key.Source; {
 	case item.Key == offsets.Through:
-		e.ClusterID, e.Generation, e.Through = item.Writer.ClusterID, item.Writer.Generation, item.Index
+		e.ClusterID = item.Writer.ClusterID
+		e.Generation = item.Writer.Generation
+		e.Through = item.Index
 		if item.Stamp != 0 {
 			e.Time = time.Unix(0, item.Stamp).UTC()
 		}

@@ -104,7 +104,8 @@ func (p *page) table(fill func(io.Writer), spare ...string) {
 			if i == state {
 				t = tints[cell]
 			}
-			if p.put(t, cell); i < len(cells)-1 {
+			p.put(t, cell)
+			if i < len(cells)-1 {
 				p.put(untinted, strings.Repeat(" ", widths[i]+columnGap-utf8.RuneCountInString(cell)))
 			}
 		}

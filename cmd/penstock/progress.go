@@ -33,7 +33,8 @@ func (p *progress) show(done, total uint64, text string) {
 	if p.w == nil || time.Since(p.last) < 100*time.Millisecond {
 		return
 	}
-	if p.last = time.Now(); total > 0 {
+	p.last = time.Now()
+	if total > 0 {
 		part := min(1, float64(done)/float64(total))
 		full := int(part * barWidth)
 		text = fmt.Sprintf("%s%s %3d%% %s", strings.Repeat("█", full), strings.Repeat("░", barWidth-full), int(part*100), text)

@@ -204,7 +204,8 @@ func (s *jobStarter) job(ctx context.Context, c *client.Client, req apitype.JobR
 			return out
 		}
 		ended.Warnings = j.Warnings
-		j, out.verdict = ended, jobVerdict(ended)
+		j = ended
+		out.verdict = jobVerdict(ended)
 	}
 	out.value, out.print = j, func() error { return s.printJob(j) }
 	return out

@@ -97,7 +97,9 @@ func (s *survey) ask(ctx context.Context, i, top int) reply {
 	r.status, r.err = s.clients[i].Status(ctx, top)
 	p, refused := client.AsProblem(r.err)
 	if refused && p.Standby != "" {
-		r.State, r.Node, r.Reason = addressStandby, p.Standby, p.Detail
+		r.State = addressStandby
+		r.Node = p.Standby
+		r.Reason = p.Detail
 		return r
 	}
 	if refused || r.err == nil && s.withCluster {
@@ -107,7 +109,8 @@ func (s *survey) ask(ctx context.Context, i, top int) reply {
 		}
 		r.cluster, r.err = &c, err
 	}
-	if r.Node = r.status.NodeID; r.err != nil {
+	r.Node = r.status.NodeID
+	if r.err != nil {
 		r.State, r.Reason = addressFailed, r.err.Error()
 	}
 	return r

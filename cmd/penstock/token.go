@@ -135,7 +135,8 @@ func (a *app) issueToken(e access.Entry, write, add string) error {
 func (a *app) printStored(e access.Entry, file, table string) error {
 	v, what := map[string]any{"name": e.Name, "file": file, "table": table}, "the token"
 	if id := e.AccessKey.ID; id != "" {
-		v["access_key_id"], what = id, "the access key id is "+id+"; the secret"
+		v["access_key_id"] = id
+		what = "the access key id is " + id + "; the secret"
 	}
 	return a.print(v, func(w io.Writer) { fmt.Fprintf(w, "%s: %s is in %s, its entry in %s\n", e.Name, what, file, table) })
 }

@@ -99,7 +99,8 @@ func (k checkpoint) encode(cursors map[partition]*cursor) (encoded []byte, compl
 			k.Last = binary.AppendVarint(k.Last, n)
 		}
 		if len(k.Last) > room {
-			k.Last, complete = k.Last[:before], false
+			k.Last = k.Last[:before]
+			complete = false
 			break
 		}
 	}

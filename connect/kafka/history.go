@@ -75,7 +75,8 @@ func (s *source) adoptTopic(topic string, l *layout) error {
 		if p.topic != topic || s.cursors[p] != nil {
 			continue
 		}
-		if s.cursors[p] = (&cursor{partition: p, next: b.start}); latest {
+		s.cursors[p] = &cursor{partition: p, next: b.start}
+		if latest {
 			s.cursors[p].next = b.end
 		}
 		s.moved[s.cursors[p]] = true // even if verify has to put it off, or a restart would take it for a new partition
@@ -85,7 +86,9 @@ func (s *source) adoptTopic(topic string, l *layout) error {
 }
 
 func (s *source) startOver(c *cursor, start int64) {
-	c.history, c.next, c.last = c.history+1, start, nil
+	c.history++
+	c.next = start
+	c.last = nil
 	s.moved[c] = true
 }
 
@@ -120,7 +123,8 @@ func (s *source) verify(ctx context.Context) error {
 		if c.last != nil { // so that the client notices a truncation before its first fetch too
 			added[c.topic][c.number] = kgo.NewOffset().At(c.next).WithEpoch(c.last.epoch)
 		}
-		c.assigned, s.moved[c] = true, true
+		c.assigned = true
+		s.moved[c] = true
 	}
 	s.client.AddConsumePartitions(added)
 	return nil
@@ -193,7 +197,9 @@ func (s *source) identityAt(batch *kmsg.FetchResponseTopicPartition, offset int6
 // fetchBatch returns the first record batch from the offset on, as Kafka stores it.
 func (s *source) fetchBatch(ctx context.Context, p partition, offset int64) (*kmsg.FetchResponseTopicPartition, error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
-	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = p.number, offset, 1 // Kafka exceeds this for one batch
+	wanted.Partition = p.number
+	wanted.FetchOffset = offset
+	wanted.PartitionMaxBytes = 1 // Kafka exceeds this for one batch
 	req := kmsg.NewPtrFetchRequest()
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: p.topic, TopicID: s.layout.ids[p.topic], Partitions: []kmsg.FetchRequestTopicPartition{wanted}}}
 	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.layout.partitions[p].leader)))

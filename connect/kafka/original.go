@@ -145,7 +145,8 @@ func setLong(e *plugin.Event, name, value string) {
 func long(e *plugin.Event, name string) (value string) {
 	for n := 1; ; n++ {
 		part := e.Extension(partName(name, n))
-		if value += part; len(part) < binding.MaxAttributeBytes {
+		value += part
+		if len(part) < binding.MaxAttributeBytes {
 			return value
 		}
 	}

@@ -43,7 +43,9 @@ func leading(items []item, partBytes, topicLimit int) (n, size int) {
 		if n > 0 && (alone || size+own > partBytes) {
 			break
 		}
-		if n, size = n+1, size+own; alone {
+		n++
+		size += own
+		if alone {
 			break
 		}
 	}

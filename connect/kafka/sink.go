@@ -179,7 +179,8 @@ func (a *attempt) bisect(ctx context.Context, part []item) error {
 		return err
 	}
 	if len(part) == 1 {
-		if a.results = append(a.results, plugin.Failed(plugin.ClassPermanent, withCode(err))); a.batch.Parks {
+		a.results = append(a.results, plugin.Failed(plugin.ClassPermanent, withCode(err)))
+		if a.batch.Parks {
 			return errHeldBack
 		}
 		return nil
@@ -206,7 +207,9 @@ func (a *attempt) write(ctx context.Context, part []item) error {
 			return fmt.Errorf("%w: %w", errRefused, it.err)
 		default:
 			r := &kgo.Record{Topic: it.record.Topic, Key: it.record.Key, Value: it.record.Value, Headers: it.record.Headers} // the client changes it
-			results, records, seqs = append(results, plugin.Delivered()), append(records, r), append(seqs, it.seq)
+			results = append(results, plugin.Delivered())
+			records = append(records, r)
+			seqs = append(seqs, it.seq)
 		}
 	}
 	if len(records) > 0 {

@@ -127,7 +127,8 @@ func (s *source) rewind(ctx context.Context) error {
 	assigned := map[string][]int32{}
 	for p, c := range s.cursors {
 		if c.assigned {
-			assigned[p.topic], c.assigned = append(assigned[p.topic], p.number), false
+			assigned[p.topic] = append(assigned[p.topic], p.number)
+			c.assigned = false
 		}
 	}
 	s.client.RemoveConsumePartitions(assigned)
@@ -240,7 +241,9 @@ func (s *source) take(maxRecords, room int) (records []*plugin.Record) {
 		last[c] = r
 	}
 	for c, r := range last {
-		c.next, c.last, s.moved[c] = r.Offset+1, identityOf(r), true
+		c.next = r.Offset + 1
+		c.last = identityOf(r)
+		s.moved[c] = true
 		if _, ok := s.oversized[r]; ok {
 			c.last.sum = 0
 		}

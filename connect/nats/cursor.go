@@ -59,7 +59,9 @@ func newCursor(ctx context.Context, opened *session, config sourceConfig, req *p
 			"missing; a skip reads the stream from its start", sign))
 	case sign != "":
 		slog.Warn("reading a stream with another history from its start", "sign", sign)
-		c.history, c.next, c.at.Time = c.history+1, first, time.Time{}
+		c.history++
+		c.next = first
+		c.at.Time = time.Time{}
 		c.floating = info.State.Msgs > 0
 	case c.next > 0 && c.next < first && !req.SkipGap && c.guardsStart():
 		return nil, removed(c.next, first)
@@ -153,7 +155,9 @@ func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 			firstGap = c.next
 		}
 		c.floating = false
-		c.received, c.next, c.at.Time = seq.Consumer, seq.Stream+1, a.meta.Timestamp.UTC()
+		c.received = seq.Consumer
+		c.next = seq.Stream + 1
+		c.at.Time = a.meta.Timestamp.UTC()
 	}
 	if firstGap == 0 || !c.guardsStart() {
 		return nil

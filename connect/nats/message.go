@@ -23,7 +23,8 @@ func (c sourceConfig) eventOf(m *nats.Msg, meta *nats.MsgMetadata) *plugin.Event
 		Source: "/nats/" + url.PathEscape(c.Stream), Subject: subject, Time: meta.Timestamp.UTC().Format(time.RFC3339Nano),
 	}
 	message, _, _ := c.Unwrap(messageOf(m))
-	if c.Fill(e, message); e.Subject != subject {
+	c.Fill(e, message)
+	if e.Subject != subject {
 		binding.Set(e, "natssubject", subject)
 	}
 	if c.Headers && len(m.Header) > 0 {
@@ -46,7 +47,8 @@ func messageOf(m *nats.Msg) binding.Message {
 		}
 	}
 	if len(m.Data) == 0 { // NATS has no null, so only a CloudEvent can be without data
-		if message.Data = []byte{}; isEvent {
+		message.Data = []byte{}
+		if isEvent {
 			message.Data = nil
 		}
 	}

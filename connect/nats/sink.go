@@ -149,7 +149,8 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 			err = s.publish(ctx, fresh, m)
 		}
 		if errors.Is(err, nats.ErrMaxPayload) {
-			m.Result, err = plugin.Failed(plugin.ClassPoison, fmt.Errorf("%d bytes: %w", len(m.Body), err)), nil
+			m.Result = plugin.Failed(plugin.ClassPoison, fmt.Errorf("%d bytes: %w", len(m.Body), err))
+			err = nil
 		}
 		return err
 	}

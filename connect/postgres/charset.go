@@ -56,7 +56,8 @@ func (c *charset) decode(ctx context.Context, raw []byte) (text []byte, ok bool,
 	}
 	for rest := raw; len(rest) > 0; {
 		if rest[0] < utf8.RuneSelf {
-			text, rest = append(text, rest[0]), rest[1:]
+			text = append(text, rest[0])
+			rest = rest[1:]
 			continue
 		}
 		width := min(c.width(rest[0]), len(rest))
@@ -64,7 +65,8 @@ func (c *charset) decode(ctx context.Context, raw []byte) (text []byte, ok bool,
 		if character == "" {
 			return raw, false, err
 		}
-		text, rest = append(text, character...), rest[width:]
+		text = append(text, character...)
+		rest = rest[width:]
 	}
 	return text, true, nil
 }

@@ -62,7 +62,10 @@ func (c *checkpoint) covers(t *pglogrepl.BeginMessage, number uint64) bool {
 
 // pass makes that change the last one in the channel.
 func (c *checkpoint) pass(t *pglogrepl.BeginMessage, number uint64) {
-	c.Commit, c.Changes, c.XID, c.Time = uint64(t.FinalLSN), number, t.Xid, t.CommitTime.UnixMicro()
+	c.Commit = uint64(t.FinalLSN)
+	c.Changes = number
+	c.XID = t.Xid
+	c.Time = t.CommitTime.UnixMicro()
 }
 
 // forget drops the last transaction, so that the stream takes all that the slot has.

@@ -142,7 +142,9 @@ func (c *chunk) scan(ctx context.Context, tx pgx.Tx, t *publishedTable, sql stri
 		}
 		row := tuple{t.relation, asTuple(values[:len(values)-1])}
 		k := row.key(t.key, row)
-		if c.keys, size = append(c.keys, k), grown; string(values[len(values)-1]) == "t" {
+		c.keys = append(c.keys, k)
+		size = grown
+		if string(values[len(values)-1]) == "t" {
 			c.rows[k.String()] = row
 		}
 	}
@@ -195,7 +197,8 @@ func (t *publishedTable) selectAfter(after key, limit int) (sql string, args [][
 func (t *publishedTable) selectKeys(keys []key) (sql string, args [][]byte) {
 	var terms []string
 	for _, k := range keys {
-		terms, args = append(terms, strings.Join(t.equalTerms(len(args)), " AND ")), append(args, k...)
+		terms = append(terms, strings.Join(t.equalTerms(len(args)), " AND "))
+		args = append(args, k...)
 	}
 	return t.selectFrom(t.from) + " WHERE " + strings.Join(terms, " OR "), args
 }

@@ -114,7 +114,9 @@ func (r *replication) resume(ctx context.Context) error {
 			return err
 		}
 	}
-	at.Stream, at.Timeline, at.Accepted = server.stream, server.timeline, min(at.Accepted, server.end)
+	at.Stream = server.stream
+	at.Timeline = server.timeline
+	at.Accepted = min(at.Accepted, server.end)
 	if r.skip {
 		at.Accepted, at.Suffix = server.end, fmt.Sprint("@", time.Now().UnixMilli())
 	}

@@ -174,7 +174,8 @@ func (o *outbox) readRows(ctx context.Context, limit int, skip []int64, maxBytes
 		for maxBytes >= 0 && rows.Next() {
 			var r outboxRow
 			if rows.Scan(&r.id, &r.xmin, &r.hash, &r.kind, &r.subject, &r.data) == nil {
-				all, maxBytes = append(all, r), maxBytes-len(r.kind)-len(r.subject)-len(r.data)
+				all = append(all, r)
+				maxBytes = maxBytes - len(r.kind) - len(r.subject) - len(r.data)
 			}
 		}
 		rows.Close()
@@ -190,7 +191,8 @@ func (o *outbox) record(ctx context.Context, row outboxRow) (*plugin.Record, err
 		if err != nil {
 			return nil, err
 		}
-		if *column = text; !ok {
+		*column = text
+		if !ok {
 			record.Poison = "the row has bytes that have no form in UTF-8"
 		}
 	}

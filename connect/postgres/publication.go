@@ -78,6 +78,7 @@ func (r *replication) comparePublication(ctx context.Context) error {
 			now[object] = entry
 		}
 	}
-	at.Members, r.nextComparison = now, time.Now().Add(r.heartbeat)
+	at.Members = now
+	r.nextComparison = time.Now().Add(r.heartbeat)
 	return nil
 }

@@ -135,7 +135,10 @@ func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugi
 	if len(batch.records) == 0 && bytes.Equal(at, r.returned) {
 		return nil, nil
 	}
-	r.returned, r.nextCheckpoint, r.offset, r.skip = at, time.Now().Add(r.heartbeat), max(r.offset, r.stream.at.LSN), false
+	r.returned = at
+	r.nextCheckpoint = time.Now().Add(r.heartbeat)
+	r.offset = max(r.offset, r.stream.at.LSN)
+	r.skip = false
 	return &plugin.SourceBatch{
 		Records: batch.records, Checkpoint: at, Offsets: []*plugin.Offset{{Partition: r.slot.name, Position: r.offset}},
 	}, nil

@@ -32,7 +32,8 @@ func (r *relation) readPrimaryKey(ctx context.Context, catalog querier, oid uint
 	var from pglogrepl.LSN
 	if err == nil {
 		_, err = pgx.ForEachRow(rows, []any{&name, &from}, func() error {
-			primary, r.keyFrom = append(primary, string(name)), max(r.keyFrom, from)
+			primary = append(primary, string(name))
+			r.keyFrom = max(r.keyFrom, from)
 			return nil
 		})
 	}
@@ -58,7 +59,8 @@ func (r *relation) hasKey(names []string) bool {
 
 // notePartition takes the description of a partition whose changes come under the name of r.
 func (r *relation) notePartition(oid uint32, partition *relation) {
-	if delete(r.partitionKeys, oid); r.full && !partition.full && len(partition.key) > 0 {
+	delete(r.partitionKeys, oid)
+	if r.full && !partition.full && len(partition.key) > 0 {
 		r.partitionKeys[oid] = r.namesWhere(func(name string) bool { return slices.Contains(partition.key, name) })
 	}
 }

@@ -38,7 +38,8 @@ func locate(ctx context.Context, tx pgx.Tx, path []string, names ...tableName) (
 	located := make([]string, len(names))
 	var batch pgx.Batch
 	for i, name := range names {
-		if located[i] = name.sql(); strings.Contains(string(name), ".") {
+		located[i] = name.sql()
+		if strings.Contains(string(name), ".") {
 			continue
 		}
 		if len(path) == 0 {

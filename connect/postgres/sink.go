@@ -192,7 +192,8 @@ func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plu
 	for size := 1; len(results) < len(all); size *= 2 {
 		rest := all[len(results):]
 		more, err := s.bisect(ctx, batch, rest[:min(size, len(rest))])
-		if results = append(results, more...); err != nil {
+		results = append(results, more...)
+		if err != nil {
 			return results, err
 		}
 	}
@@ -216,7 +217,8 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries [
 	}
 	for half := range slices.Chunk(deliveries, (len(deliveries)+1)/2) {
 		more, err := s.bisect(ctx, batch, half)
-		if results = append(results, more...); err != nil {
+		results = append(results, more...)
+		if err != nil {
 			return results, err
 		}
 	}
@@ -242,7 +244,8 @@ func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Deli
 	for i, d := range deliveries {
 		results[i] = there
 		if len(fresh) > 0 && fresh[0] == d {
-			results[i], fresh = delivered, fresh[1:]
+			results[i] = delivered
+			fresh = fresh[1:]
 		}
 	}
 	return results, nil

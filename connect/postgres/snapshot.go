@@ -99,7 +99,10 @@ func (s *snapshot) setAgain(keys []key) {
 
 // begin starts a table from its first row. Rows that were sent before come again, which does no harm to a copy.
 func (s *snapshot) begin(table uint32) {
-	s.cursor, s.chunk, s.againBytes, s.limit = cursor{Table: table}, nil, 0, firstChunkRows
+	s.cursor = cursor{Table: table}
+	s.chunk = nil
+	s.againBytes = 0
+	s.limit = firstChunkRows
 }
 
 // observe takes each change before it is sent. It reports whether that is an update of a row that may not be sent yet.
@@ -163,7 +166,8 @@ func (s *snapshot) next(ctx context.Context) (queued bool, err error) {
 			return true, s.queue(ctx, row)
 		}
 	}
-	if s.chunk = nil; c.again > 0 {
+	s.chunk = nil
+	if c.again > 0 {
 		s.setAgain(s.Again[c.again:])
 	} else {
 		s.After, s.AtEnd = c.last, c.last == nil
@@ -183,7 +187,8 @@ func (s *snapshot) queue(ctx context.Context, row tuple) error {
 		if c.again == 0 {
 			s.After = c.keys[0]
 		}
-		s.Rows, c.keys = s.Rows+1, c.keys[1:]
+		s.Rows++
+		c.keys = c.keys[1:]
 	})
 	return nil
 }

@@ -97,7 +97,9 @@ func (s *stream) describe(ctx context.Context, m *pglogrepl.RelationMessage) err
 	for _, column := range m.Columns {
 		column.DataType = cmp.Or(s.baseTypes[column.DataType], column.DataType)
 	}
-	s.described, s.latest, s.baseTypes = true, m.RelationID, nil
+	s.described = true
+	s.latest = m.RelationID
+	s.baseTypes = nil
 	r, err := newRelation(ctx, s.text, m)
 	if err != nil {
 		return err
@@ -106,7 +108,8 @@ func (s *stream) describe(ctx context.Context, m *pglogrepl.RelationMessage) err
 	if earlier := s.relations[m.RelationID]; earlier != nil && r.full {
 		r.partitionKeys = earlier.partitionKeys
 	}
-	if s.relations[m.RelationID] = r; !r.full {
+	s.relations[m.RelationID] = r
+	if !r.full {
 		return nil
 	}
 	return r.readPrimaryKey(ctx, s.catalog, m.RelationID, s.slot)
@@ -152,7 +155,9 @@ func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, aft
 // So push splits it first, into the same parts with the same ids. A restart repeats all parts of an unfinished change.
 func (s *stream) push(record *plugin.Record, id string, at time.Time, passed func()) {
 	e, data := record.Event, record.Event.Data
-	e.Id, e.Source, e.Time = id+s.at.Suffix, s.at.Stream, at.UTC().Format(time.RFC3339Nano)
+	e.Id = id + s.at.Suffix
+	e.Source = s.at.Stream
+	e.Time = at.UTC().Format(time.RFC3339Nano)
 	if len(data) <= maxRecordBytes {
 		s.queue = append(s.queue, queued{record, passed})
 		return

@@ -81,7 +81,10 @@ func fill(values map[string]any, d *plugin.Delivery, layout *columns.Layout) err
 		}
 		values[layout.Names[i]] = v
 	}
-	values["ce_seq"], values["ce_id"], values["ce_source"], values["ce_type"] = int64(d.Seq), e.Id, e.Source, e.Type
+	values["ce_seq"] = int64(d.Seq)
+	values["ce_id"] = e.Id
+	values["ce_source"] = e.Source
+	values["ce_type"] = e.Type
 	values["ce_time"] = nil
 	if t, err := time.Parse(time.RFC3339, strings.ToUpper(e.Time)); err == nil {
 		values["ce_time"] = t.UnixMicro()

@@ -197,7 +197,9 @@ func (c *compiler) variable(e ast.Expr) node {
 
 // field is a.b, or has(a.b). The latter is false if b is missing or null.
 func (c *compiler) field(s ast.SelectExpr) node {
-	operand, name, testOnly := c.value(s.Operand()), any(s.FieldName()), s.IsTestOnly()
+	operand := c.value(s.Operand())
+	name := any(s.FieldName())
+	testOnly := s.IsTestOnly()
 	return func(r *run) (any, error) {
 		container, err := operand(r)
 		if err != nil {

@@ -96,7 +96,8 @@ func (r *run) forEach(over node, body func() bool) error {
 		if err := r.charge(1); err != nil {
 			return err
 		}
-		if r.items = append(r.items[:depth], item); !body() {
+		r.items = append(r.items[:depth], item)
+		if !body() {
 			break
 		}
 	}
@@ -124,7 +125,8 @@ func collect(over, test, result node) node {
 		var failed error
 		err := r.forEach(over, func() bool {
 			passes, err := asBool(test(r))
-			if failed = unlessMissing(err); passes {
+			failed = unlessMissing(err)
+			if passes {
 				var v any
 				v, failed = result(r)
 				list = append(list, v)

@@ -89,7 +89,8 @@ func (s *syntax) hideNumbers(text string) string {
 		if from, to := at[2], at[3]; from >= 0 {
 			number := text[from:to]
 			if number[0] == '.' { // or data.a.0 would become the field a7
-				hidden[from], from = ' ', from+1
+				hidden[from] = ' '
+				from++
 			}
 			s.numbers = append(s.numbers, literal{utf8.RuneCountInString(text[:from]), number})
 			copy(hidden[from:to], fmt.Sprintf("%-*d", to-from, placeholder))
@@ -189,7 +190,8 @@ func operandsOf(call ast.CallExpr) []ast.Expr {
 
 func entriesOf(m ast.MapExpr) (keys, values []ast.Expr) {
 	for _, entry := range m.Entries() {
-		keys, values = append(keys, entry.AsMapEntry().Key()), append(values, entry.AsMapEntry().Value())
+		keys = append(keys, entry.AsMapEntry().Key())
+		values = append(values, entry.AsMapEntry().Value())
 	}
 	return keys, values
 }

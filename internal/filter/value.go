@@ -165,7 +165,8 @@ func (m *meter) items(v any) ([]any, error) {
 		}
 		keys, size := make([]any, 0, len(v)), 0
 		for key := range v {
-			keys, size = append(keys, key), size+len(key)
+			keys = append(keys, key)
+			size += len(key)
 		}
 		if err := m.charge(size / bytesPerUnit); err != nil {
 			return nil, err

@@ -129,7 +129,8 @@ func (s *Scrubber) Scrub(raw string, limit int) Text {
 	for i, hiddenTo := 0, 0; i < min(len(raw), limit); i++ {
 		switch name, n := s.match(folded[i:]); {
 		case n > 0 && i >= hiddenTo:
-			out, hiddenTo = append(out, name...), i+n
+			out = append(out, name...)
+			hiddenTo = i + n
 		case n > 0:
 			hiddenTo = max(hiddenTo, i+n)
 		case i >= hiddenTo:

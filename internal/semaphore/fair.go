@@ -139,7 +139,8 @@ func (f *Fair) forgetLocked(owner string, w *waiter) {
 	} else {
 		left = slices.DeleteFunc(left, func(x *waiter) bool { return x == w })
 	}
-	if f.mu.waiting[owner] = left; len(left) > 0 {
+	f.mu.waiting[owner] = left
+	if len(left) > 0 {
 		return
 	}
 	delete(f.mu.waiting, owner)

@@ -20,7 +20,9 @@ type Use struct {
 // Fits reports whether the holder may take more. The first taker of an empty resource may take all of it, because
 // waiting would not help.
 func (u Use) Fits(more int64) bool {
-	free, own, reserve := u.Limit-u.Used-more, u.Own+more, u.Reserve
+	free := u.Limit - u.Used - more
+	own := u.Own + more
+	reserve := u.Reserve
 	if reserve == 0 {
 		reserve = u.Limit / 8
 	}

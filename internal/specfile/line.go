@@ -72,7 +72,9 @@ func step(n *yaml3.Node, path string) (child *yaml3.Node, line int, rest string)
 	try := func(prefix string, value *yaml3.Node, at int) {
 		after, ok := strings.CutPrefix(path, prefix)
 		if ok && len(after) < len(rest) && (after == "" || strings.ContainsAny(after[:1], ".[:")) {
-			child, line, rest = value, at, after
+			child = value
+			line = at
+			rest = after
 		}
 	}
 	switch n.Kind {

@@ -171,5 +171,7 @@ func Vouch(ctx context.Context) {
 		a.budget.book(-a.mu.paid)
 		a.budget.proven.addresses.Add(a.address, struct{}{})
 	}
-	a.mu.vouched, a.mu.paid, a.mu.balance = true, 0, 0
+	a.mu.vouched = true
+	a.mu.paid = 0
+	a.mu.balance = 0
 }

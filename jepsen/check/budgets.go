@@ -102,7 +102,8 @@ func followAttempts(in Input, attempts []destination.Attempt, recorded, step int
 	for i, a := range attempts {
 		at := in.since(a.At)
 		if i == 0 || a.From != attempts[i-1].From || a.At-attempts[i-1].At > step || ended(in, a.From, in.since(attempts[i-1].At), at) {
-			if beyond = 0; at <= recorded {
+			beyond = 0
+			if at <= recorded {
 				start = at
 			}
 		}
@@ -162,7 +163,8 @@ func disturbances(in Input) (all []span) {
 			all[i].to = f.T + settling
 		}
 		if f.Phase == history.Begin && disturbs(in, f) {
-			acting[f.ID], all = len(all), append(all, span{f.T, never})
+			acting[f.ID] = len(all)
+			all = append(all, span{f.T, never})
 		}
 		for _, host := range f.Targets {
 			switch since, is := down[host]; {

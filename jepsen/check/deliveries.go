@@ -58,7 +58,10 @@ func deadBy(in Input) map[string]map[string]bool {
 // that is not stored. Repeats are allowed by at-least-once; they are counted.
 func checkDeliveries(in Input, f *facts) *Result {
 	r := newResult("deliveries")
-	kept, delivered, dead, written := keptBy(in.Attempts), keptOnce(in), deadBy(in), deadInFiles(in)
+	kept := keptBy(in.Attempts)
+	delivered := keptOnce(in)
+	dead := deadBy(in)
+	written := deadInFiles(in)
 	for _, a := range in.Attempts {
 		for i, event := range a.Events {
 			if i < len(a.Sums) {

@@ -73,7 +73,8 @@ func checkFencing(in Input, _ *facts) *Result {
 		}
 		name := fmt.Sprint(a.Emitter, a.From, at)
 		if _, ok := late[name]; !ok {
-			late[name], knows[name] = a.At, learned(in, owners, a.Emitter, a.From, at)
+			late[name] = a.At
+			knows[name] = learned(in, owners, a.Emitter, a.From, at)
 		}
 		if a.At-late[name] > lingering {
 			r.fail("%s went on for %.1fs to send for %s, which the log had given to %s", a.From, float64(a.At-late[name])/1e9, a.Emitter, owner.Node)

@@ -43,7 +43,9 @@ func (f *facts) firstIndexSince(t int64) uint64 {
 }
 
 func (f *facts) setHorizon(index uint64) {
-	f.horizon, f.trimmed, f.horizonAt = index, index > 0, math.MaxInt64
+	f.horizon = index
+	f.trimmed = index > 0
+	f.horizonAt = math.MaxInt64
 	for _, e := range f.fates {
 		if e.position != "" && !belowHorizon(f, e.position) {
 			f.horizonAt = min(f.horizonAt, e.ackedAt)

@@ -179,7 +179,8 @@ func checkBounds(in Input, f *facts) *Result {
 		if e.BatchEvents == 0 || in.mayBeCopy(a) {
 			continue
 		}
-		if r.Numbers["attempts"]++; len(a.Events) > e.BatchEvents {
+		r.Numbers["attempts"]++
+		if len(a.Events) > e.BatchEvents {
 			r.fail("%s sent %d events in one attempt, and batch.events is %d", e.Name, len(a.Events), e.BatchEvents)
 		}
 		if in.replaysByID(e.Name, in.since(a.At)) || slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return outlives(in, a, f) }) {

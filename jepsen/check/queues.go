@@ -101,7 +101,8 @@ func (c queueCheck) settled(call, answer *history.Op) {
 		c.fail("P11: %s refused the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(answer.T), answer.Error)
 	case answer.Type == history.Fail:
 	case acknowledges:
-		if c.acked[s.ID] = true; answer.Type == history.OK {
+		c.acked[s.ID] = true
+		if answer.Type == history.OK {
 			m.ackedAt = min(m.ackedAt, answer.T)
 			c.Numbers["acknowledged"]++
 		}

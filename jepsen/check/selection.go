@@ -12,7 +12,8 @@ func checkSelection(in Input, f *facts) *Result {
 	r := newResult("selection")
 	judge := func(e EmitterInfo, event string, at int64) {
 		v := f.fateOf(e.Channel, event)
-		if r.Numbers["events"]++; e.first(v)&sends != 0 {
+		r.Numbers["events"]++
+		if e.first(v)&sends != 0 {
 			return
 		}
 		replayed := in.acted(func(a history.Act) bool {

@@ -205,7 +205,8 @@ func passedOver(r *Result, f *facts, channel, reader string, finals map[string]h
 	last := ""
 	seen := map[string]bool{}
 	for _, s := range f.live[channel][reader] {
-		seen[s.Position], last = true, s.Position
+		seen[s.Position] = true
+		last = s.Position
 	}
 	for _, position := range sortedKeys(finals) {
 		if index, _ := splitPosition(position); index >= f.horizon && !seen[position] && comparePositions(position, last) < 0 {

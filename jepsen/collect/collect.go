@@ -56,7 +56,10 @@ func DeadLetters(final *check.Final, fsys vfs.FS, node, dir string) error {
 			} else if line.Event.ID == "" {
 				continue // a header line
 			}
-			d.ID, d.Emitter, d.Event, d.Sum = line.ID, line.Emitter, line.Event.Source+" "+line.Event.ID, client.Sum(line.Data)
+			d.ID = line.ID
+			d.Emitter = line.Emitter
+			d.Event = line.Event.Source + " " + line.Event.ID
+			d.Sum = client.Sum(line.Data)
 			final.DeadRecords = append(final.DeadRecords, d)
 		}
 	})

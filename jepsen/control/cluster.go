@@ -76,7 +76,9 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	if o.ImageDir == "" {
 		o.ImageDir = filepath.Join(o.WorkDir, "images")
 	}
-	o.WALMax, o.Segment, o.Snapshot = cmp.Or(o.WALMax, "10GiB"), cmp.Or(o.Segment, "4MiB"), cmp.Or(o.Snapshot, "4MiB")
+	o.WALMax = cmp.Or(o.WALMax, "10GiB")
+	o.Segment = cmp.Or(o.Segment, "4MiB")
+	o.Snapshot = cmp.Or(o.Snapshot, "4MiB")
 	o.Trailing = cmp.Or(o.Trailing, 8192)
 	if left, err := Leftovers(ctx); err != nil {
 		return nil, err

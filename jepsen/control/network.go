@@ -76,7 +76,9 @@ func (n *Network) AddHost(ctx context.Context, host string, number int) (addr st
 	if err := n.addNamespace(ctx, host); err != nil {
 		return "", fmt.Errorf("add host %s: %w", host, err)
 	}
-	ns, hub, port := n.Namespace(host), n.Namespace("hub"), "v-"+host
+	ns := n.Namespace(host)
+	hub := n.Namespace("hub")
+	port := "v-" + host
 	addr = fmt.Sprintf("%s.%d", n.subnet, number)
 	for _, args := range [][]string{
 		{"link", "add", "eth0", "netns", ns, "type", "veth", "peer", "name", port, "netns", hub},

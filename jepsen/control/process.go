@@ -78,7 +78,9 @@ func (p *Process) Start() error {
 	if err := spawn.start(cmd, p.namespace, p.Clock); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
-	p.cmd, p.done, p.sent = cmd, make(chan struct{}), map[syscall.Signal]bool{}
+	p.cmd = cmd
+	p.done = make(chan struct{})
+	p.sent = map[syscall.Signal]bool{}
 	go p.reap(cmd, p.done)
 	return nil
 }

@@ -176,7 +176,8 @@ func (e *ContainerEnv) one(ctx context.Context, step Step, id int) {
 	defer cancel()
 	if undoErr := fault.undo(target, end); undoErr != nil {
 		_, healErr := target.Heal(end) // it may have begun in part
-		if healErr = errors.Join(healErr, undoErr); err == nil {
+		healErr = errors.Join(healErr, undoErr)
+		if err == nil {
 			log(history.Error, target.Name, "undo: %v", healErr)
 		}
 	}

@@ -120,7 +120,9 @@ func damage(do func(a *Act, path string) (string, error)) func(context.Context, 
 
 // flipPair leaves a majority with every entry between them. This is safe only if the damaged node notices its loss.
 func flipPair(ctx context.Context, a *Act) error {
-	late, victim, others := a.Nodes[:(len(a.Nodes)-1)/2], a.Nodes[len(a.Nodes)-1], a.Nodes[(len(a.Nodes)-1)/2:len(a.Nodes)-1]
+	late := a.Nodes[:(len(a.Nodes)-1)/2]
+	victim := a.Nodes[len(a.Nodes)-1]
+	others := a.Nodes[(len(a.Nodes)-1)/2 : len(a.Nodes)-1]
 	a.later(func(ctx context.Context) error {
 		_ = each(a.Nodes, func(n *control.Node) error { return n.Process.Signal(syscall.SIGCONT) })
 		return restart(ctx, a, victim)

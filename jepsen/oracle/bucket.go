@@ -49,7 +49,8 @@ func live(objects []Object) (log []Object) {
 	var highest uint64
 	for number := uint64(1); first[number].Data != nil; number++ {
 		if epoch := le.Uint64(first[number].Data[epochAt:]); epoch >= highest {
-			highest, log = epoch, append(log, first[number])
+			highest = epoch
+			log = append(log, first[number])
 		}
 	}
 	return log
@@ -72,7 +73,8 @@ func (l *Log) addObject(o Object, apply func(index, term uint64, data []byte) er
 		if err != nil {
 			return err
 		}
-		l.Entries, b = append(l.Entries, e), b[end:]
+		l.Entries = append(l.Entries, e)
+		b = b[end:]
 	}
 	return nil
 }

@@ -21,7 +21,8 @@ func TooFew(logs map[string]*Log, upTo uint64, began map[string]uint64) (thin []
 		for _, e := range logs[n].Entries {
 			have[n][e.Index] = true
 		}
-		if first[n] = began[n]; len(logs[n].Entries) > 0 {
+		first[n] = began[n]
+		if len(logs[n].Entries) > 0 {
 			first[n] = logs[n].Entries[0].Index
 		}
 		if first[n] > 0 && (from == 0 || first[n] < from) {

@@ -248,7 +248,8 @@ func put(index uint64, p *Put, byName map[string]*channel, byIndex map[uint64]*c
 		return
 	case ch == nil:
 		ch = &channel{name: p.Name, creation: create(), seen: map[string]int64{}}
-		byName[p.Name], byIndex[ch.creation] = ch, ch
+		byName[p.Name] = ch
+		byIndex[ch.creation] = ch
 	}
 	ch.version++
 	ch.spec, ch.window = p.Spec, p.WindowNanos
@@ -296,7 +297,9 @@ func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 		key := ch.name + " " + o.Source + " " + o.Partition
 		at := s.Offsets[key]
 		at.Source, at.Partition = o.Source, o.Partition
-		at.Position, at.Record, at.Closed = max(at.Position, o.Position), max(at.Record, o.Record), at.Closed || o.Closed
+		at.Position = max(at.Position, o.Position)
+		at.Record = max(at.Record, o.Record)
+		at.Closed = at.Closed || o.Closed
 		s.Offsets[key] = at
 	}
 }

@@ -40,7 +40,9 @@ func (o *Options) completeBucket() error {
 		return errors.New("bucket: a takeover is measured by a write, so it needs a workload")
 	}
 	known := slices.Sorted(maps.Keys(bucketFaults))
-	if o.Nodes, o.Kinds = 2, o.Nemesis; slices.Contains(o.Nemesis, "mixed") {
+	o.Nodes = 2
+	o.Kinds = o.Nemesis
+	if slices.Contains(o.Nemesis, "mixed") {
 		o.Kinds = known
 	}
 	for _, kind := range o.Kinds {

@@ -84,7 +84,9 @@ func (f *bucketFault) findRoles(ctx context.Context) error {
 	for i, c := range r.clients {
 		a := c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)
 		if bytes.Contains(a.Body, []byte("the holder is")) && r.clients[1-i].Ready(ctx) && r.env.Acked.Load() > before {
-			f.holder, f.standby, f.successor = r.pair.Nodes[1-i], r.pair.Nodes[i], c
+			f.holder = r.pair.Nodes[1-i]
+			f.standby = r.pair.Nodes[i]
+			f.successor = c
 			return nil
 		}
 	}
@@ -135,7 +137,8 @@ func (f *bucketFault) pause(ctx context.Context) error {
 	deleted := before
 	f.within(ctx, "collection", boundReady, func(ctx context.Context) error {
 		deleted = f.standby.Proxy.Collected.Load()
-		if pause(ctx, 300*time.Millisecond); deleted == before || deleted != f.standby.Proxy.Collected.Load() {
+		pause(ctx, 300*time.Millisecond)
+		if deleted == before || deleted != f.standby.Proxy.Collected.Load() {
 			return errors.New("the new holder has not finished deleting log objects")
 		}
 		return nil

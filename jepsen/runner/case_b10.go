@@ -13,7 +13,10 @@ import (
 )
 
 func caseB10(ctx context.Context, o Options, _ int, _ time.Duration) error {
-	o.Keep, o.Snapshot, o.Segment, o.Trailing = "0s", "1MiB", "1MiB", 16
+	o.Keep = "0s"
+	o.Snapshot = "1MiB"
+	o.Segment = "1MiB"
+	o.Trailing = 16
 	return onCluster(ctx, o, "B10", func(r *run) error {
 		first, err := r.write(ctx, "b10", 0, 1000)
 		if err != nil {

@@ -82,13 +82,17 @@ func expect(o Options, windows []nemesis.Window) check.Expect {
 		Channels: (&run{o: o}).channels(), Trimmed: outlives(o),
 	}
 	if o.Window > 0 {
-		e.WindowNanos, e.TTLNanos, e.BackoffNanos = int64(o.Window), int64(o.ttl()), int64(workload.TimedBackoff)
+		e.WindowNanos = int64(o.Window)
+		e.TTLNanos = int64(o.ttl())
+		e.BackoffNanos = int64(workload.TimedBackoff)
 	}
 	if e.Reachable {
 		e.MinFinalRead = len(o.Endpoints)
 	}
 	if o.Bucket.On {
-		e.Bucket, e.MinFinalRead, e.Scenarios = true, 1, len(o.Kinds)
+		e.Bucket = true
+		e.MinFinalRead = 1
+		e.Scenarios = len(o.Kinds)
 	}
 	busy := 0
 	for _, w := range windows {

@@ -110,7 +110,8 @@ func (c bucketClient) Put(ctx context.Context, key string, data []byte, ifVersio
 func (c bucketClient) Get(ctx context.Context, key string, _ func()) ([]byte, string, error) {
 	found := make(chan []byte, 1)
 	err := c.request(ctx, func() error {
-		if found <- slices.Clone(c.objects[key]); c.objects[key] == nil {
+		found <- slices.Clone(c.objects[key])
+		if c.objects[key] == nil {
 			return bucket.ErrNotFound
 		}
 		return nil

@@ -92,7 +92,9 @@ func (c channel) drawEmitter(d dice, name string) emitter {
 		e.Concurrency = 1
 	}
 	if e.Kind == "file" {
-		e.Batch, e.Budget, e.Limited = 50, check.Days, false
+		e.Batch = 50
+		e.Budget = check.Days
+		e.Limited = false
 	}
 	return e
 }

@@ -77,7 +77,9 @@ func awaitResult(played <-chan func() result, beats *atomic.Int64) result {
 		case <-time.After(time.Second):
 		}
 		if now := beats.Load(); now != last {
-			last, still, since = now, 0, cpuTime()
+			last = now
+			still = 0
+			since = cpuTime()
 		}
 		if used := cpuTime() - since; used > 30*time.Second || still >= 30 && used < time.Duration(still)*time.Millisecond {
 			break
@@ -101,7 +103,8 @@ func (r *run) judge(in check.Input, virtual time.Duration) result {
 		res.Why[0], res.Why[i] = res.Why[i], res.Why[0]
 	}
 	for _, c := range verdict.Checks {
-		if res.Passed[c.Name] = 0; c.Status == check.Pass {
+		res.Passed[c.Name] = 0
+		if c.Status == check.Pass {
 			res.Passed[c.Name] = 1
 		}
 		if c.Name == "set" {

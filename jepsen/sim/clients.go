@@ -87,7 +87,8 @@ func (r *run) startWriters(running *sync.WaitGroup, stop, last context.Context, 
 	for _, name := range names {
 		think := c.every(float64(len(names)*(batch+1)) / 2)
 		w := made(workload.NewWriter(r.env, name, c.Name, batch, think))
-		if w.Draw = c.drawTrait(name); c.Inbound {
+		w.Draw = c.drawTrait(name)
+		if c.Inbound {
 			w.Sign = sign
 		}
 		running.Go(func() { must(w.Run(stop, last)) })

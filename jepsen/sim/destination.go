@@ -120,14 +120,17 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 // record appends the attempt. The caller holds mu, and then calls answer without it. answer returns false if the
 // sender has left before.
 func (d *destinations) record(a destination.Attempt, r reaction) (answer func(context.Context) bool) {
-	a.At, a.Kept, a.RetryAfter = time.Now().UnixNano(), r.kept, r.retryAfter
+	a.At = time.Now().UnixNano()
+	a.Kept = r.kept
+	a.RetryAfter = r.retryAfter
 	a.Until = a.At + int64(attemptTimeout) // in case the run ends first
 	d.attempts = append(d.attempts, a)
 	i := len(d.attempts) - 1
 	return func(ctx context.Context) bool {
 		heard := loop.Sleep(ctx, r.takes+rand.N(10*time.Millisecond))
 		d.locked(func() {
-			if d.attempts[i].Until = time.Now().UnixNano(); heard {
+			d.attempts[i].Until = time.Now().UnixNano()
+			if heard {
 				d.attempts[i].Status = r.status
 			}
 		})

@@ -185,7 +185,9 @@ func (r *run) expect() check.Expect {
 		e.MinFinalRead = 1
 	}
 	if p.Timed {
-		e.WindowNanos, e.TTLNanos, e.BackoffNanos = int64(timedWindow), int64(timedWindow/2), int64(workload.TimedBackoff)
+		e.WindowNanos = int64(timedWindow)
+		e.TTLNanos = int64(timedWindow / 2)
+		e.BackoffNanos = int64(workload.TimedBackoff)
 	}
 	return e
 }

@@ -165,7 +165,9 @@ func delay(a *act) {
 
 // reset breaks the target's connections to peers and clients, again and again.
 func reset(a *act) {
-	h, others, broken := a.hosts[0], []netip.Addr{clientIP}, 0
+	h := a.hosts[0]
+	others := []netip.Addr{clientIP}
+	broken := 0
 	for _, other := range a.others(h) {
 		others = append(others, other.ip)
 	}

@@ -75,10 +75,17 @@ func nodeIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, byte(1
 func (h *host) config() config.Config {
 	p, c := h.run.plan, config.Default()
 	c.Node.ID, c.Node.DataDir = h.id, dataDir
-	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = h.ip.String()+":7070", h.ip.String()+":7071", h.ip.String()+":7072"
+	c.Node.HTTP = h.ip.String() + ":7070"
+	c.Node.Raft = h.ip.String() + ":7071"
+	c.Node.Gossip = h.ip.String() + ":7072"
 	c.Node.SQS = h.ip.String() + ":" + client.PortSQS
-	c.WAL.SegmentBytes, c.WAL.MaxBytes, c.WAL.Scrub, c.Cluster.SnapshotBytes = 1<<20, 512<<20, spec.Duration(p.stretched(20*time.Second)), 2<<20
-	c.DeadLetter.Directory, c.DeadLetter.MaxBytes, c.DeadLetter.Scan = deadDir+"/"+h.id, 256<<20, spec.Duration(p.Scan)
+	c.WAL.SegmentBytes = 1 << 20
+	c.WAL.MaxBytes = 512 << 20
+	c.WAL.Scrub = spec.Duration(p.stretched(20 * time.Second))
+	c.Cluster.SnapshotBytes = 2 << 20
+	c.DeadLetter.Directory = deadDir + "/" + h.id
+	c.DeadLetter.MaxBytes = 256 << 20
+	c.DeadLetter.Scan = spec.Duration(p.Scan)
 	if p.Flood {
 		c.DeadLetter.MaxOpen = maxOpen
 	}

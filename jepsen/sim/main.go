@@ -83,7 +83,8 @@ func (o options) plans() (next func() (plan, bool), err error) {
 				return nil, err
 			}
 		}
-		draw, o.runs = func(int) plan { return p }, max(o.runs, 1)
+		draw = func(int) plan { return p }
+		o.runs = max(o.runs, 1)
 	}
 	i := -1
 	return func() (plan, bool) {

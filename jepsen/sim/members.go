@@ -84,7 +84,8 @@ func damageOnlyCopy(a *act) {
 	})()
 	a.lasting()
 	h.hold(func() {
-		if h.kill("killed"); found {
+		h.kill("killed")
+		if found {
 			s.mend(h.disk, bit)
 		}
 	})()

@@ -175,7 +175,8 @@ func (a *act) changeSpec(change func(c *channel, target int)) {
 	}) {
 		return
 	}
-	if record.To = a.clock.Now(); applied.Changed {
+	record.To = a.clock.Now()
+	if applied.Changed {
 		record.Reason = a.reason()
 	}
 	a.noteSpec(c, *record)

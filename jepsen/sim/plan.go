@@ -79,7 +79,11 @@ func drawPlan(seed uint64) plan {
 	// Faults of machines excuse late deliveries. So some plans have none, and let neighbours do the harm instead.
 	calm := d.oneIn(4)
 	if calm {
-		p.Nodes, p.Bucket, p.Tight, p.Flood, p.Time = pick(d, 1, 3), false, false, d.oneIn(3), 3*time.Minute
+		p.Nodes = pick(d, 1, 3)
+		p.Bucket = false
+		p.Tight = false
+		p.Flood = d.oneIn(3)
+		p.Time = 3 * time.Minute
 	}
 	if p.Tight {
 		p.Offsets, p.Timed, p.Flood = false, false, false // their checks expect room

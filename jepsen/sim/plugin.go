@@ -92,7 +92,9 @@ var classes = map[int]plugin.Class{http.StatusBadRequest: plugin.ClassPermanent,
 func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Instance, b *plugin.SinkBatch) (*pluginv1.DeliverResponse, error) {
 	emitter, _, _ := strings.Cut(in.Name, ".from.")
 	a := destination.Attempt{Emitter: emitter, From: from.name, Batch: b.CompactionId, WebhookID: b.CompactionId, Job: b.Job, Failed: map[string]int{}}
-	whole, blocked, response := accepted, false, &pluginv1.DeliverResponse{}
+	whole := accepted
+	blocked := false
+	response := &pluginv1.DeliverResponse{}
 	d.mu.Lock()
 	d.checkMarks(in, b)
 	for _, v := range b.Deliveries {
@@ -100,7 +102,8 @@ func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Insta
 		if blocked {
 			r = reaction{status: http.StatusInternalServerError}
 		}
-		if whole.takes = max(whole.takes, r.takes); r.status == 0 {
+		whole.takes = max(whole.takes, r.takes)
+		if r.status == 0 {
 			whole.status = 0
 		}
 		result := plugin.Delivered()

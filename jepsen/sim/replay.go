@@ -28,7 +28,8 @@ func (a *act) someLetters() (ids []string, events int, state string) {
 	for _, state = range states {
 		list := some(a.dice, pick(a.dice, 1, 3), a.letters(state)...)
 		for _, d := range list[:min(len(list), 50)] {
-			ids, events = append(ids, d.ID), events+max(d.Events, 1)
+			ids = append(ids, d.ID)
+			events += max(d.Events, 1)
 		}
 		if ids != nil {
 			break
@@ -111,7 +112,10 @@ func replayDelivered(a *act) {
 func (a *act) runJob(record *history.Act, request apitype.JobRequest) {
 	c, _ := a.channel()
 	slow := fmt.Sprintf("%.0f/s", max(2*c.Rate, 1))
-	request.Channel, request.Emitter, request.Reason, request.Rate = record.Channel, a.Target, a.reason(), pick(a.dice, "", "100/s", slow, slow)
+	request.Channel = record.Channel
+	request.Emitter = a.Target
+	request.Reason = a.reason()
+	request.Rate = pick(a.dice, "", "100/s", slow, slow)
 	var job history.Job
 	if err := a.post(a.ctx, "/v1/jobs", request, &job); err != nil {
 		a.settle(record, apitype.ActResult{}, err, "")

@@ -22,7 +22,9 @@ func (t *totals) add(r result) {
 	if t.seeds == 0 {
 		t.steps, t.passed, t.reached = map[string]int{}, map[string]int{}, map[string]int{}
 	}
-	t.seeds, t.virtual, t.events = t.seeds+1, t.virtual+r.Virtual, t.events+r.Events
+	t.seeds++
+	t.virtual += r.Virtual
+	t.events += r.Events
 	if r.Broken != "" {
 		t.failed++
 	}

@@ -61,7 +61,9 @@ func (u *upstream) add() {
 	e := &plugin.Event{Id: p.ID(), Source: p.Source(), Type: p.Type, Subject: p.Key, Data: p.JSON(), DataKind: plugin.DataJSON}
 	u.records = append(u.records, record{event: e})
 	op := u.op(history.Invoke, len(u.records)-1)
-	op.IDs, op.Sums, op.Traits = []string{e.Id}, []string{client.Sum(e.Data)}, []history.Trait{trait}
+	op.IDs = []string{e.Id}
+	op.Sums = []string{client.Sum(e.Data)}
+	op.Traits = []history.Trait{trait}
 	u.ops = append(u.ops, op)
 }
 

@@ -75,7 +75,10 @@ func (e *Env) recorder(name string) (*recorder, error) {
 // invoke records that an operation starts and returns the operation for its completion.
 func (r *recorder) invoke(op history.Op) history.Op {
 	r.seq++
-	op.Client, op.Seq, op.T, op.Type = r.name, r.seq, r.env.Clock.Now(), history.Invoke
+	op.Client = r.name
+	op.Seq = r.seq
+	op.T = r.env.Clock.Now()
+	op.Type = history.Invoke
 	r.out.Append(op)
 	return op
 }

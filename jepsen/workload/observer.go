@@ -44,8 +44,13 @@ func (o *Observer) Look(ctx context.Context, c *client.Client) history.Observati
 	if err != nil {
 		return obs
 	}
-	obs.State, obs.Leader, obs.Term = strings.ToLower(v.State), v.Leader, v.Term
-	obs.Commit, obs.Applied, obs.First, obs.Last = v.Commit, v.Applied, v.First, v.Last
+	obs.State = strings.ToLower(v.State)
+	obs.Leader = v.Leader
+	obs.Term = v.Term
+	obs.Commit = v.Commit
+	obs.Applied = v.Applied
+	obs.First = v.First
+	obs.Last = v.Last
 	if v.StateHash.Hash != "" {
 		obs.Hashes = map[string]string{StateAt(v.StateHash.Index): v.StateHash.Hash}
 		for _, h := range v.Hashes {

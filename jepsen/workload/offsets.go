@@ -90,7 +90,8 @@ func (w *OffsetWriter) commit(ctx context.Context, at, n uint64) bool {
 		data := fmt.Appendf(nil, `{"source":%q,"partition":%q,"n":%d}`, w.rec.name, partition, i)
 		fmt.Fprintf(&b, `{"specversion":"1.0","id":%q,"source":"/jepsen/%s","type":"jepsen.record","datacontenttype":"application/json","data":%s}`,
 			id, w.rec.name, data)
-		ids, sums = append(ids, id), append(sums, client.Sum(data))
+		ids = append(ids, id)
+		sums = append(sums, client.Sum(data))
 	}
 	b.WriteByte(']')
 	offset := &history.Offset{Position: at + n, Record: n}

@@ -99,7 +99,9 @@ type queueAnswer struct {
 // call records one request.
 func (u *queueUser) call(ctx context.Context, op history.Op, action string, in map[string]any) (history.Op, queueAnswer) {
 	node, out := u.node(nil, true), queueAnswer{}
-	op.Node, op.Channel, in["QueueUrl"] = node.Node, u.queue, u.queue
+	op.Node = node.Node
+	op.Channel = u.queue
+	in["QueueUrl"] = u.queue
 	op = u.invoke(op)
 	a := node.SQS(ctx, action, fmt.Sprint(in["MessageBody"]), in, &out)
 	if out.MessageID != "" {
@@ -109,7 +111,8 @@ func (u *queueUser) call(ctx context.Context, op history.Op, action string, in m
 		receives, _ := strconv.Atoi(m.Attributes["ApproximateReceiveCount"])
 		op.Seen = append(op.Seen, history.Seen{ID: m.Body, Key: m.Attributes["MessageGroupId"], Position: m.MessageID, Receives: receives})
 	}
-	if op = u.complete(op, a); a.Outcome != client.Done {
+	op = u.complete(op, a)
+	if a.Outcome != client.Done {
 		pause(ctx, 100*time.Millisecond)
 	}
 	return op, out

@@ -44,7 +44,8 @@ func (g *Authorizer) readSecrets(t *Table) error {
 			continue
 		}
 		text, err := g.readReference(e.key.Secret)
-		if e.secret = strings.TrimSpace(string(text)); err == nil {
+		e.secret = strings.TrimSpace(string(text))
+		if err == nil {
 			err = checkToken(e.secret)
 		}
 		if err != nil {

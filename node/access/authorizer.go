@@ -115,7 +115,8 @@ func (g *Authorizer) Allow(a Actor, need Need, channel string) error {
 // resolve returns the actor with its rights from the current token file.
 func (g *Authorizer) resolve(a Actor) (Actor, error) {
 	if t := g.table.Load(); a.table != t {
-		a.rights, a.table = t.rightsOf(a), t
+		a.rights = t.rightsOf(a)
+		a.table = t
 	}
 	switch {
 	case a.rights != nil:

@@ -37,7 +37,9 @@ func (g *Authorizer) Grant(a Actor, need Need, channel string) ([]byte, error) {
 	if a.via == staticToken {
 		q.Token = a.id
 	} else if a.Known() {
-		q.Via, q.Claims, q.Expires = a.via, a.rights.matched, a.expires.Unix()
+		q.Via = a.via
+		q.Claims = a.rights.matched
+		q.Expires = a.expires.Unix()
 	}
 	key := grantKey{a.Name, channel}
 	if last, ok := g.encoded.Peek(key); ok && last.equal(&q) {

@@ -43,7 +43,9 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	g.source, g.stamp, g.refused = source, stamp, stamp
+	g.source = source
+	g.stamp = stamp
+	g.refused = stamp
 	before := g.table.Swap(next)
 	g.required.Store(Required(source, g.cfg.OIDC.Issuer))
 	return difference(before, next), nil

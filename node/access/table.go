@@ -100,7 +100,8 @@ func (t *Table) addTokens(entries []Entry) error {
 			errs = append(errs, fmt.Errorf("tokens[%d] (%.64q): %w", i, e.Name, err))
 			continue
 		}
-		names[e.Name], ids[token.id] = true, true
+		names[e.Name] = true
+		ids[token.id] = true
 		t.tokens = append(t.tokens, token)
 	}
 	return errors.Join(errs...)
@@ -111,7 +112,8 @@ func parseToken(e Entry) (t token, err error) {
 		return t, errors.New("name: want 1 to 63 of A-Z a-z 0-9 . _ @ - that start with a letter or digit")
 	}
 	if t.key = e.AccessKey; t.key != (AccessKey{}) {
-		t.id, err = keyPrefix+t.key.ID, t.key.check(e.Hash)
+		t.id = keyPrefix + t.key.ID
+		err = t.key.check(e.Hash)
 	} else if t.hash, err = parseHash(e.Hash); err != nil {
 		err = fmt.Errorf("hash: %w", err)
 	}
@@ -121,7 +123,8 @@ func parseToken(e Entry) (t token, err error) {
 	if len(e.Allow) == 0 {
 		return t, errors.New("allow: want at least one role")
 	}
-	t.name, t.id = e.Name, cmp.Or(t.id, hex.EncodeToString(t.hash[:sha256.Size/2]))
+	t.name = e.Name
+	t.id = cmp.Or(t.id, hex.EncodeToString(t.hash[:sha256.Size/2]))
 	t.rights, err = parseRights(e.Allow, e.Deny, e.Quota)
 	return t, err
 }

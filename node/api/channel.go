@@ -169,7 +169,8 @@ func (a channelAPI) dryRun(ctx context.Context, have fsm.ChannelInfo, edit, want
 	for _, change := range spec.EditDiff(specOf(have), edit, want) {
 		out.Changes = append(out.Changes, apitype.Change(change))
 	}
-	out.Changed, out.Warnings = len(out.Changes) > 0, a.warnings(ctx, want)
+	out.Changed = len(out.Changes) > 0
+	out.Warnings = a.warnings(ctx, want)
 	return out
 }
 
@@ -233,7 +234,8 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 func (a channelAPI) changeAnswer(name string, result command.ChannelResult) apitype.Applied {
 	out := apitype.Applied{Name: name, Index: result.Index, Version: result.Version, Changed: result.Changed}
 	if ch, ok := a.deps.Machine.Channel(name); ok {
-		out.Semantics, out.Spec = string(ch.Spec.Semantics), specJSON(ch.Spec.Redacted())
+		out.Semantics = string(ch.Spec.Semantics)
+		out.Spec = specJSON(ch.Spec.Redacted())
 	}
 	return out
 }

@@ -102,7 +102,8 @@ func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apit
 	for i, u := range uses[:n] {
 		source := &plugin.UpstreamSource{Name: u.id.Name, Connector: results[i].connector}
 		if outline := results[i].outline; len(outline) <= room {
-			source.Outline, room = outline, room-len(outline)
+			source.Outline = outline
+			room -= len(outline)
 		}
 		sources = append(sources, source)
 	}

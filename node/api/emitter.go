@@ -70,7 +70,8 @@ func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out ap
 		if out, prob = a.try(ctx, e, a.mayConsume(r, e.Channel)); prob != nil {
 			return fsm.AuditUnknown, prob.Detail
 		}
-		if detail = strings.TrimSpace(out.Detail + " " + out.EventID); !out.OK {
+		detail = strings.TrimSpace(out.Detail + " " + out.EventID)
+		if !out.OK {
 			return fsm.AuditFailure, detail
 		}
 		return fsm.AuditSuccess, detail

@@ -120,7 +120,9 @@ func detail(result ingest.Receipt) []apitype.SentEvent {
 		}
 		// A duplicate has no position of its own, so report the original's.
 		original := apitype.Position(d.Of)
-		out[i].Position, out[i].DuplicateOf, out[i].Conflict = original, &original, d.Conflict
+		out[i].Position = original
+		out[i].DuplicateOf = &original
+		out[i].Conflict = d.Conflict
 	}
 	return out
 }

@@ -62,7 +62,8 @@ func (a *backend) ingestProblem(err error) *problem {
 		p.retryAfter(over.RetryAfter)
 	}
 	if v := new(intake.Violation); errors.As(err, &v) {
-		p.Ordinal, p.Field = &v.Ordinal, v.Field
+		p.Ordinal = &v.Ordinal
+		p.Field = v.Field
 	}
 	if poison, ok := errors.AsType[*ingest.PoisonError](err); ok { // or one invalid event would hold up a producer's valid ones
 		p.Ordinal = &poison.Ordinal

@@ -57,8 +57,12 @@ func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err
 		return c, err
 	}
 	c = s.Job
-	c.FromLog, c.NewIDs, c.FromIndex, c.IgnoreFilter = req.Kind == apitype.JobDelivered, req.NewIDs, req.FromIndex, req.IgnoreFilter
-	c.Force, c.OnlyPoison = req.Force && req.State != fsm.StateDead, req.State == fsm.StatePoison
+	c.FromLog = req.Kind == apitype.JobDelivered
+	c.NewIDs = req.NewIDs
+	c.FromIndex = req.FromIndex
+	c.IgnoreFilter = req.IgnoreFilter
+	c.Force = req.Force && req.State != fsm.StateDead
+	c.OnlyPoison = req.State == fsm.StatePoison
 	if req.Rate != "" {
 		rate, err := spec.ParseRate(req.Rate)
 		if err != nil {

@@ -53,7 +53,8 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startA
 	warnings := append(a.untouched(ctx, &req), a.warnings(&j, first)...)
 	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart), "all"))
 	err := a.deps.Audit.Do(ctx, act, func(intent [16]byte) (string, string) {
-		j.ID, j.Actor = intent, act.Actor
+		j.ID = intent
+		j.Actor = act.Actor
 		prob = a.commit(ctx, j.JobStart)
 		return outcomeOf(prob, detail)
 	})
@@ -136,7 +137,8 @@ func (a jobAPI) untouched(ctx context.Context, req *apitype.JobRequest) (all []s
 		return nil
 	}
 	all = a.leftParked(ctx, s, "send them with: penstock emitter retry "+req.Channel+"/"+req.Emitter)
-	if s.State = fsm.StatePoison; req.Force {
+	s.State = fsm.StatePoison
+	if req.Force {
 		return all
 	}
 	if n := a.roughCount(ctx, s); n > 0 {

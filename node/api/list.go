@@ -52,7 +52,8 @@ func (l list[Out]) write(ctx context.Context, w http.ResponseWriter) {
 	encoder, comma := newEncoder(&part), ""
 	for item := range l.items {
 		part.WriteString(comma)
-		if comma = ","; encoder.Encode(item) != nil {
+		comma = ","
+		if encoder.Encode(item) != nil {
 			panic(http.ErrAbortHandler)
 		}
 		part.Truncate(part.Len() - 1) // the newline

@@ -28,7 +28,9 @@ func newPageSlots() *semaphore.Fair { return semaphore.NewFair(maxPages, maxPage
 
 // paged applies these rules to a handler whose answers can be large.
 func (a *backend) paged(h handler) handler {
-	usual, few, serve := newPageSlots(), semaphore.NewFair(maxLargePages, maxLargePages/2), h.serve
+	usual := newPageSlots()
+	few := semaphore.NewFair(maxLargePages, maxLargePages/2)
+	serve := h.serve
 	var large atomic.Bool
 	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
@@ -74,10 +76,12 @@ func (g *slowReaderGuard) Write(p []byte) (written int, err error) {
 	for part := range slices.Chunk(p, slowPart) {
 		began := time.Now()
 		n, err := g.writeWatched(part)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
-		g.sent, g.took = g.sent+n, g.took+time.Since(began)
+		g.sent += n
+		g.took += time.Since(began)
 		if g.sent >= slowPart {
 			g.sent, g.took = 0, 0
 		}

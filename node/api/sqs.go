@@ -86,7 +86,9 @@ func (c *sqsCall) serve() (a sqs.Answer) {
 		return sqs.Answer{Err: err}
 	}
 	c.Evictable(c.r.Context(), c.actor.Name, false)
-	if q.Caller, q.Endpoint = c.actor.Name, c.URL; c.URL == "" {
+	q.Caller = c.actor.Name
+	q.Endpoint = c.URL
+	if c.URL == "" {
 		q.Endpoint = "http://" + c.r.Host
 		if c.r.TLS != nil {
 			q.Endpoint = "https://" + c.r.Host
@@ -221,7 +223,8 @@ func (c *sqsCall) write(a sqs.Answer) (status int) {
 	h["Content-Length"] = []string{strconv.Itoa(body.Len())}
 	c.w.WriteHeader(status)
 	_, _ = c.w.Write(body.Bytes())
-	if body.Reset(); body.Cap() <= cores.Free {
+	body.Reset()
+	if body.Cap() <= cores.Free {
 		answerBuffers.Put(body)
 	}
 	return status

@@ -114,7 +114,8 @@ func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement)
 	for i, s := range all {
 		results[i] = sqs.ErrHandle
 		if receipt, ok := handles.Parse(s.Handle); ok {
-			genuine, places = append(genuine, emit.Settlement{Receipt: receipt, Acknowledge: s.Acknowledge, Lease: s.Lease}), append(places, i)
+			genuine = append(genuine, emit.Settlement{Receipt: receipt, Acknowledge: s.Acknowledge, Lease: s.Lease})
+			places = append(places, i)
 		}
 	}
 	ctx, err := c.granted(ctx, needWorker, q.Name)

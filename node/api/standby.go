@@ -66,7 +66,8 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Standby) refusal(r *http.Request, kind, title string) *problem {
 	p := newProblem(http.StatusServiceUnavailable, kind, title, "this node is reading the log from the bucket")
 	if waiting := s.waiting.Load(); waiting != nil {
-		p.Standby, p.Detail = s.nodeID, "this node is a standby"
+		p.Standby = s.nodeID
+		p.Detail = "this node is a standby"
 		if mayView(s.access, r) {
 			p.Detail = *waiting
 		}

@@ -288,7 +288,8 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 		}
 		body = appendTailLine(body, &e, p)
 		if before > 0 && len(body) > maxTailBytes {
-			body, full = body[:before], p
+			body = body[:before]
+			full = p
 			return false
 		}
 		limit--
@@ -330,7 +331,8 @@ func arrayOfLines(page []byte) []byte {
 	}
 	for rest := page; len(rest) > 0; {
 		end := bytes.IndexByte(rest, '\n')
-		rest[end], rest = ',', rest[end+1:]
+		rest[end] = ','
+		rest = rest[end+1:]
 	}
 	page[len(page)-1] = ']'
 	return append(slices.Insert(page, 0, '['), '\n')

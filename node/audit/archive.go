@@ -30,7 +30,8 @@ func Archive(ctx context.Context, m *fsm.Machine, store ArchiveStore, now func()
 			if r.Open && now().Sub(time.Unix(0, r.At)) < archivePatience {
 				break
 			}
-			last, lines = r.Seq, appendLine(lines, r)
+			last = r.Seq
+			lines = appendLine(lines, r)
 		}
 		if len(lines) > 0 {
 			err = store.PutAudit(ctx, last, lines)

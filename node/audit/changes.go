@@ -41,7 +41,8 @@ func (a Act) stored() []string {
 		for n < len(text) && !utf8.RuneStart(text[n]) {
 			n--
 		}
-		all, text = append(all, text[:n]), text[n:]
+		all = append(all, text[:n])
+		text = text[n:]
 	}
 	return all
 }

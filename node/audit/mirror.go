@@ -80,7 +80,10 @@ func (m *Mirror) copy() error {
 		for _, r := range page {
 			next.last = r.Seq
 			closed := r
-			r.Open, r.Result, r.Detail, r.ClosedAt = true, "", "", 0
+			r.Open = true
+			r.Result = ""
+			r.Detail = ""
+			r.ClosedAt = 0
 			lines = appendLine(lines, r)
 			if closed.Open {
 				next.open[r.Seq] = struct{}{}

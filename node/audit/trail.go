@@ -92,7 +92,8 @@ func (t *Trail) Reject(ctx context.Context, act Act, why string) {
 		why = fmt.Sprintf("%s (and %d more of this actor and action on this node since the last record)", why, skipped)
 	}
 	// The request was not validated, so its strings may have any length.
-	act.Reason, act.Changes = fmt.Sprintf("%.1024s", act.Reason), nil
+	act.Reason = fmt.Sprintf("%.1024s", act.Reason)
+	act.Changes = nil
 	act.Targets = slices.Clone(act.Targets[:min(len(act.Targets), MaxTargets)])
 	for i, target := range act.Targets {
 		act.Targets[i] = fmt.Sprintf("%.128s", target)

@@ -101,7 +101,10 @@ func (v *visit) channel() (err error) {
 	if err != nil {
 		return err
 	}
-	view.Emitters, view.Editor.Name, view.Editor.ETag, view.Editor.File = emitters.Emitters, name, view.ETag(), string(file)
+	view.Emitters = emitters.Emitters
+	view.Editor.Name = name
+	view.Editor.ETag = view.ETag()
+	view.Editor.File = string(file)
 	return v.show("channel", name, view)
 }
 

@@ -71,7 +71,8 @@ func (m measure) runs(h apitype.History) (runs [][]apitype.Point) {
 		if len(runs) == 0 || p.At.Sub(last) > time.Duration(h.Step) {
 			runs = append(runs, nil)
 		}
-		runs[len(runs)-1], last = append(runs[len(runs)-1], p), p.At
+		runs[len(runs)-1] = append(runs[len(runs)-1], p)
+		last = p.At
 	}
 	return runs
 }
@@ -179,7 +180,9 @@ func bar(total uint64, parts ...segment) []segment {
 	x, shared := 0.0, 100-least*float64(len(parts))
 	for i := range parts {
 		width := least + shared*float64(parts[i].count)/float64(max(total, 1))
-		parts[i].X, parts[i].Width, x = math.Round(x*10)/10, math.Ceil(width*10)/10, x+width
+		parts[i].X = math.Round(x*10) / 10
+		parts[i].Width = math.Ceil(width*10) / 10
+		x += width
 	}
 	return parts
 }

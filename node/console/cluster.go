@@ -39,7 +39,8 @@ type quorum struct{ Voters, Reachable int }
 func quorumOf(members []apitype.Member, without string) (q quorum) {
 	for _, m := range members {
 		if m.Suffrage == "voter" && m.ID != without {
-			if q.Voters++; m.Reachable {
+			q.Voters++
+			if m.Reachable {
 				q.Reachable++
 			}
 		}
@@ -72,7 +73,8 @@ func (v *visit) cluster() (err error) {
 	if err = cmp.Or(err, v.loadStatus(0)); err != nil {
 		return err
 	}
-	view.Quorum, view.Chart = quorumOf(view.Members, ""), newChart("Accepted to delivered", h, brief, meanTime, p99Time)
+	view.Quorum = quorumOf(view.Members, "")
+	view.Chart = newChart("Accepted to delivered", h, brief, meanTime, p99Time)
 	for _, m := range view.Members {
 		view.Nodes = append(view.Nodes, v.member(m, view.Members))
 	}
@@ -124,7 +126,9 @@ func (v *visit) memberAction(verb, label, id string) action {
 // removal says what the cluster would be without the member.
 func (v *visit) removal(m apitype.Member, before, after quorum) action {
 	a := v.memberAction("remove", "Remove…", m.ID)
-	a.Class, a.Confirm, a.Reason = "dead", "Remove "+m.ID, true
+	a.Class = "dead"
+	a.Confirm = "Remove " + m.ID
+	a.Reason = true
 	a.Help = fmt.Sprintf("Without %s the cluster has %s and needs %d for a majority. It then %s.",
 		m.ID, words.Count(after.Voters, "voter"), after.Majority(), after)
 	switch {
@@ -133,7 +137,8 @@ func (v *visit) removal(m apitype.Member, before, after quorum) action {
 	case after.spare() < 0:
 		a.Denied = cmp.Or(a.Denied, "Without "+m.ID+" the cluster would have no majority.")
 	case after.Voters == 1 || after.spare() == 0 && before.spare() > 0:
-		a.Force, a.Command = "I accept that one more failure stops the cluster", a.Command+" --force"
+		a.Force = "I accept that one more failure stops the cluster"
+		a.Command += " --force"
 	}
 	return a
 }
@@ -143,11 +148,15 @@ func (v *visit) changeMember() (err error) {
 	n := notice{Command: command("cluster", verb, id)}
 	switch verb {
 	case "transfer":
-		n.Title, err = "Leadership has moved to "+id, v.api.Transfer(v.ctx, id)
+		n.Title = "Leadership has moved to " + id
+		err = v.api.Transfer(v.ctx, id)
 	case "join":
-		n.Title, n.Text, err = id+" has joined", "It has no vote yet. Give it one when it has caught up.", v.api.SetMember(v.ctx, id, "nonvoter")
+		n.Title = id + " has joined"
+		n.Text = "It has no vote yet. Give it one when it has caught up."
+		err = v.api.SetMember(v.ctx, id, "nonvoter")
 	case "promote":
-		n.Title, err = id+" is a voter", v.api.SetMember(v.ctx, id, "voter")
+		n.Title = id + " is a voter"
+		err = v.api.SetMember(v.ctx, id, "voter")
 	case "remove":
 		n.Title, n.Text = id+" is removed", "Its machine still has the gossip key, its certificate and the events. Erase its disk."
 		err = v.api.RemoveMember(v.ctx, id, client.MemberOptions{Force: v.field("force") != "", Reason: v.field("reason")})

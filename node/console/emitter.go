@@ -128,13 +128,15 @@ var emitterActions = map[string]action{
 func (v *visit) emitterAction(verb, channel, name string) action {
 	a := emitterActions[verb]
 	a.URL = link("emitter", "channel", channel, "name", name, "do", verb, "back", v.With())
-	a.Command, a.Denied = command("emitter", verb, channel+"/"+name), v.Needs("operator", "")
+	a.Command = command("emitter", verb, channel+"/"+name)
+	a.Denied = v.Needs("operator", "")
 	if verb == "purge" {
 		a.Command += " --reason REASON"
 	}
 	if verb == "drain" {
 		a.URL = link("emitter", "channel", channel, "name", name, "do", verb) // the emitter's page may be gone afterwards
-		a.Command, a.Denied = applyCommand(channel), v.Needs("admin", "")
+		a.Command = applyCommand(channel)
+		a.Denied = v.Needs("admin", "")
 	}
 	return a
 }
@@ -148,13 +150,16 @@ func (v *visit) controlEmitter() (err error) {
 	case "retry":
 		n, err = v.retryEmitter(channel, name)
 	case "pause", "resume":
-		n.Title, err = capital(verb)+"d "+n.Title, v.api.PauseEmitter(v.ctx, channel, name, verb == "pause", "")
+		n.Title = capital(verb) + "d " + n.Title
+		err = v.api.PauseEmitter(v.ctx, channel, name, verb == "pause", "")
 	case "purge":
 		var purged apitype.Purged
 		purged, err = v.api.PurgeQueue(v.ctx, channel, name, v.field("reason"))
 		n.Title = "Discarded " + words.Count(purged.Discarded, "event") + " of " + n.Title
 	case "drain":
-		n.Title, page, err = n.Title+" takes no new events", channelPage(channel), v.drain(channel, name)
+		n.Title += " takes no new events"
+		page = channelPage(channel)
+		err = v.drain(channel, name)
 		n.Text = "Set draining: true in your own file too, or its next apply undoes this."
 	default:
 		err = errNoSuchAction

@@ -169,7 +169,8 @@ func (view *eventView) readEvent() {
 		case "data":
 			view.Data, view.Cut = highlight(raw)
 		case "data_base64":
-			view.Data, view.Cut = []token{{Text: "base64: " + shorten(textOf(raw), maxData)}}, len(raw) > maxData
+			view.Data = []token{{Text: "base64: " + shorten(textOf(raw), maxData)}}
+			view.Cut = len(raw) > maxData
 		case "datacontenttype":
 			view.DataType = textOf(raw)
 		case "id", "source", "type", "specversion", "partitionkey":

@@ -174,7 +174,10 @@ func (v *visit) search(view *eventsView) (err error) {
 const testSource = "penstock/console"
 
 func (v *visit) send() error {
-	channel, kind, key, data := v.Param("channel"), v.field("type"), v.field("key"), v.field("data")
+	channel := v.Param("channel")
+	kind := v.field("type")
+	key := v.field("key")
+	data := v.field("data")
 	header := http.Header{"Penstock-Source": {testSource}}
 	for name, value := range map[string]string{"Penstock-Type": kind, "Penstock-Key": key} {
 		if value != "" {

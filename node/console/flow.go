@@ -62,7 +62,8 @@ func (v *visit) flow() flow {
 func (f flow) scale(side []ribbon) float64 {
 	sum, highest := 1e-9, 1e-9
 	for _, r := range side {
-		sum, highest = sum+r.rate, max(highest, r.rate)
+		sum += r.rate
+		highest = max(highest, r.rate)
 	}
 	return min(widestFlow/highest, float64(max(1, f.BoxHeight-20-7*len(side)))/sum)
 }

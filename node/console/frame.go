@@ -49,7 +49,8 @@ func linkWith(page string, query url.Values, pairs []string) string {
 		query.Set(pair[0], pair[1])
 	}
 	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
-	if page = cmp.Or(page, "./"); len(query) == 0 {
+	page = cmp.Or(page, "./")
+	if len(query) == 0 {
 		return page
 	}
 	return page + "?" + query.Encode()

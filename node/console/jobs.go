@@ -59,7 +59,9 @@ var jobActions = map[string]action{
 
 func (v *visit) jobAction(verb, id string) action {
 	a := jobActions[verb]
-	a.URL, a.Command, a.Denied = link("job", "id", id, "do", verb), command("job", verb, id), v.Needs("operator", "")
+	a.URL = link("job", "id", id, "do", verb)
+	a.Command = command("job", verb, id)
+	a.Denied = v.Needs("operator", "")
 	return a
 }
 

@@ -91,7 +91,8 @@ func (v *visit) deadLetters() error {
 		at = 0
 	}
 	if at >= 0 {
-		view.Rows[at].Chosen, v.Live.From = true, v.With("group", view.Rows[at].ID)
+		view.Rows[at].Chosen = true
+		v.Live.From = v.With("group", view.Rows[at].ID)
 	}
 	if at >= 0 && v.r.Header.Get(refreshHeader) == "" { // the script leaves the chosen group and its count alone
 		if view.Chosen, err = v.choose(view.Rows[at]); err != nil {
@@ -150,7 +151,8 @@ func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
 		return link(name, append(selectorPairs(s), "count", fmt.Sprint(c.Count))...)
 	}
 	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
-	c.Retry, c.Try = v.emitterAction("retry", g.Channel, g.Emitter), v.tryAction("Try one", g.Example, g.State, v.With("group", g.ID))
+	c.Retry = v.emitterAction("retry", g.Channel, g.Emitter)
+	c.Try = v.tryAction("Try one", g.Example, g.State, v.With("group", g.ID))
 	c.Retry.Class = "primary"
 	c.Discard = action{
 		Label: "Discard…", Class: "dead", Confirm: "Discard " + words.Count(c.Count, "event"), Reason: true, URL: address("discard"), Denied: denied,

@@ -38,7 +38,8 @@ func (v *visit) signedIn(h handler) error {
 	if err := v.identify(token); err != nil {
 		return err
 	}
-	if v.Session = token != ""; !v.Caller.Has("viewer", "") {
+	v.Session = token != ""
+	if !v.Caller.Has("viewer", "") {
 		return refusal(http.StatusForbidden, v.lacksViewer())
 	}
 	leave, err := v.takeTurn(v.console.visits, v.Caller.Name)

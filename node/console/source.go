@@ -34,7 +34,8 @@ func (v *visit) source() error {
 	view := sourceView{Source: all[at], Channel: channel, Chart: newChart("Events a second, in the whole channel", h, words.Rate, accepted)}
 	verbs, state := []string{"test", pauseVerb(view.State == "paused")}, "is "+view.State
 	if !view.GapSince.IsZero() {
-		verbs, state = append(verbs, "retry", "skip"), "has stopped at a gap"
+		verbs = append(verbs, "retry", "skip")
+		state = "has stopped at a gap"
 	}
 	for _, verb := range verbs {
 		view.Actions = append(view.Actions, v.sourceAction(verb, channel, view.Name))
@@ -57,10 +58,12 @@ var sourceActions = map[string]action{
 func (v *visit) sourceAction(verb, channel, name string) action {
 	a := sourceActions[verb]
 	a.URL = link("source", "channel", channel, "name", name, "do", verb)
-	a.Command, a.Denied = command("source", verb, channel+"/"+name), v.Needs("operator", "")
+	a.Command = command("source", verb, channel+"/"+name)
+	a.Denied = v.Needs("operator", "")
 	switch verb {
 	case "test":
-		a.Command, a.Denied = command("connector", "check", channel), v.Needs("admin", "")
+		a.Command = command("connector", "check", channel)
+		a.Denied = v.Needs("admin", "")
 	case "skip":
 		a.Command += " --reason TEXT"
 	}
@@ -74,9 +77,11 @@ func (v *visit) controlSource() (err error) {
 	case "test":
 		n, err = v.checkConnectors(channel)
 	case "pause", "resume":
-		n.Title, err = capital(verb)+"d "+n.Title, v.api.PauseSource(v.ctx, channel, name, verb == "pause", "")
+		n.Title = capital(verb) + "d " + n.Title
+		err = v.api.PauseSource(v.ctx, channel, name, verb == "pause", "")
 	case "retry", "skip":
-		n.Title, err = n.Title+" starts again", v.api.DecideGap(v.ctx, channel, name, verb == "skip", v.field("reason"))
+		n.Title += " starts again"
+		err = v.api.DecideGap(v.ctx, channel, name, verb == "skip", v.field("reason"))
 	default:
 		err = errNoSuchAction
 	}

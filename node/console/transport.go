@@ -24,7 +24,10 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 	}
 	ctx, cancel := context.WithCancel(out.Context())
 	in := out.Clone(ctx)
-	in.RemoteAddr, in.Host, in.TLS, in.RequestURI = t.browser.RemoteAddr, t.browser.Host, t.browser.TLS, out.URL.RequestURI()
+	in.RemoteAddr = t.browser.RemoteAddr
+	in.Host = t.browser.Host
+	in.TLS = t.browser.TLS
+	in.RequestURI = out.URL.RequestURI()
 	if in.Body == nil {
 		in.Body = http.NoBody
 	}
@@ -39,7 +42,8 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 	if resp.Header.Get("Connection") == "close" { // a node that drains sends the browser to another one
 		t.to.Header().Set("Connection", "close")
 	}
-	resp.Request, resp.Body = out, pipedBody{from, cancel, done}
+	resp.Request = out
+	resp.Body = pipedBody{from, cancel, done}
 	return resp, nil
 }
 

@@ -161,7 +161,8 @@ func (v *visit) fail(err error) {
 	if !ok {
 		p = &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
 	}
-	v.Live, v.Ranges = live{}, nil
+	v.Live = live{}
+	v.Ranges = nil
 	switch {
 	case p.Status == http.StatusUnauthorized:
 		v.askForLogin()
@@ -204,7 +205,9 @@ type notice struct {
 
 // done ends an action. It leads to a page, so that a reload does not repeat the action.
 func (v *visit) done(page string, n notice) error {
-	n.Tone, n.Text, n.Quoted = cmp.Or(n.Tone, "delivered"), shorten(n.Text, 600), shorten(n.Quoted, 400)
+	n.Tone = cmp.Or(n.Tone, "delivered")
+	n.Text = shorten(n.Text, 600)
+	n.Quoted = shorten(n.Quoted, 400)
 	if v.keep(noticeCookie, n) != nil { // the action has happened, so a shorter notice is better than an error
 		_ = v.keep(noticeCookie, notice{Tone: n.Tone, Title: n.Title}) // fails only on a node that can do no action
 	}

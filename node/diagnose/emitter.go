@@ -76,10 +76,15 @@ func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.Balan
 	}
 	e.Ledger, e.ParkedKeys = LedgerRow(v.deps.Machine, c.Index, row)
 	if owned := v.owned[ownedKey{row.Owner, e.ref}]; owned != nil && (!row.Paused || declared.Queue != nil) {
-		e.runs, e.status = true, owned.Status
+		e.runs = true
+		e.status = owned.Status
 	}
 	s := &e.status
-	e.LastSuccess, e.NextAttempt, e.InFlight, e.Retrying, e.Pace = s.LastSuccess.UTC(), s.NextAttempt.UTC(), s.InFlight, s.Retrying, s.Pace
+	e.LastSuccess = s.LastSuccess.UTC()
+	e.NextAttempt = s.NextAttempt.UTC()
+	e.InFlight = s.InFlight
+	e.Retrying = s.Retrying
+	e.Pace = s.Pace
 	if f := s.LastFailure; f != nil {
 		e.LastFailure = &apitype.Failure{
 			At: apitype.Timestamp(f.At.UnixNano()), Class: f.Class.String(), Status: f.Status, Error: f.Reason, Response: f.Body.For(v.consumer(c.Name)),

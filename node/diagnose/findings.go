@@ -47,7 +47,10 @@ var (
 
 // of completes a finding of this kind.
 func (k kind) of(severity string, f apitype.Finding) apitype.Finding {
-	f.Kind, f.Severity, f.Cause, f.Alerts = k.name, severity, words.Sentence(f.Cause), nil
+	f.Kind = k.name
+	f.Severity = severity
+	f.Cause = words.Sentence(f.Cause)
+	f.Alerts = nil
 	for _, name := range k.alerts {
 		f.Alerts = append(f.Alerts, "Penstock"+name)
 	}
@@ -97,7 +100,8 @@ func (v *view) reportedFindings() (all []apitype.Finding) {
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
 		for _, f := range v.reports[node].Findings {
 			if !seen[f.Title] {
-				all, seen[f.Title] = append(all, f), true
+				all = append(all, f)
+				seen[f.Title] = true
 			}
 		}
 	}
@@ -108,7 +112,8 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 	voters, reachable := 0, 0
 	for _, m := range v.members {
 		if m.Suffrage == "voter" {
-			if voters++; m.Reachable {
+			voters++
+			if m.Reachable {
 				reachable++
 			}
 		}
@@ -143,11 +148,15 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 func nodeFinding(n apitype.Node, spare int) apitype.Finding {
 	f := apitype.Finding{Node: n.ID, Cause: capital(n.Reason, n.ID), Command: "penstock cluster members"}
 	if n.State == apitype.NodeNotReady {
-		f.Title, f.Consequence, f.Remedy = n.ID+" is not ready", "It may refuse new events.", "If that does not end by itself, remove the cause."
+		f.Title = n.ID + " is not ready"
+		f.Consequence = "It may refuse new events."
+		f.Remedy = "If that does not end by itself, remove the cause."
 		return nodeNotReady.of(apitype.Warning, f)
 	}
 	if n.Reason == runsSilently {
-		f.Title, f.Consequence, f.Remedy = n.ID+" does not answer", "The state of its emitters is not known.", "Ask again. During an upgrade, finish that."
+		f.Title = n.ID + " does not answer"
+		f.Consequence = "The state of its emitters is not known."
+		f.Remedy = "Ask again. During an upgrade, finish that."
 		return nodeSilent.of(apitype.Warning, f)
 	}
 	f.Title, f.Remedy = n.ID+" does not answer", "Start the node, or see its log. If it is gone for good, remove it."

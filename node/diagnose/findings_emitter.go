@@ -56,31 +56,53 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	critical, auth := false, e.status.LastFailure != nil && e.status.LastFailure.Class == delivery.ClassAuth
 	switch {
 	case e.State == apitype.EmitterHeld:
-		k, critical, f.Title, f.Cause = emitterHeld, true, e.String()+" is held", capital(e.Detail, e.Name)
-		f.Node, f.Remedy = v.nameOf(e.Ledger.Owner), "Remove the cause. The emitter then goes on by itself."
+		k = emitterHeld
+		critical = true
+		f.Title = e.String() + " is held"
+		f.Cause = capital(e.Detail, e.Name)
+		f.Node = v.nameOf(e.Ledger.Owner)
+		f.Remedy = "Remove the cause. The emitter then goes on by itself."
 	case e.State == apitype.EmitterDown:
-		k, critical, f.Title, f.Cause = emitterDown, true, e.String()+" is down", lastFailure(e)
+		k = emitterDown
+		critical = true
+		f.Title = e.String() + " is down"
+		f.Cause = lastFailure(e)
 		if !e.Since.IsZero() {
 			f.Title = e.String() + " has been down for " + words.Duration(v.now.Sub(e.Since))
 		}
 		f.Remedy, f.Command = "Mend the destination."+v.next(e, "probe")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
 	case e.State == apitype.EmitterFailing && e.loses():
-		k, critical, f.Title, f.Cause, f.Remedy = emitterFailing, true, e.String()+" loses events", lastFailure(e), "Mend the destination."
+		k = emitterFailing
+		critical = true
+		f.Title = e.String() + " loses events"
+		f.Cause = lastFailure(e)
+		f.Remedy = "Mend the destination."
 	case e.State == apitype.EmitterFailing && e.Retrying > 0 && (auth || v.waited(e) > failsFor || !e.Since.IsZero() && e.Retrying >= 8):
-		k, critical, f.Title, f.Cause = emitterFailing, auth, e.String()+" fails some or all of its events", lastFailure(e)
+		k = emitterFailing
+		critical = auth
+		f.Title = e.String() + " fails some or all of its events"
+		f.Cause = lastFailure(e)
 		f.Remedy, f.Command = "Mend the destination."+v.next(e, "attempt")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
 	case e.State == apitype.EmitterSlowed && v.waited(e) > failsFor:
-		k, f.Title, f.Cause = emitterFailing, e.String()+" is slowed by its destination", lastFailure(e)
+		k = emitterFailing
+		f.Title = e.String() + " is slowed by its destination"
+		f.Cause = lastFailure(e)
 		f.Remedy = "Raise the destination's limit, or send larger batches."
 	case e.State == apitype.EmitterPaused && e.Ledger.Pending > 0:
-		k, f.Title, f.Remedy, f.Command = emitterPaused, e.String()+" is paused", "Resume it when its destination is ready.", "penstock emitter resume "+e.String()
+		k = emitterPaused
+		f.Title = e.String() + " is paused"
+		f.Remedy = "Resume it when its destination is ready."
+		f.Command = "penstock emitter resume " + e.String()
 	case e.State == apitype.EmitterOK && e.Queue == nil && e.Ledger.Pending > behindBy && v.waited(e) > failsFor:
-		k, f.Title, f.Cause = emitterBehind, e.String()+" is far behind", "It delivers "+words.Rate(e.Recent.Delivered)+" events a second"
+		k = emitterBehind
+		f.Title = e.String() + " is far behind"
+		f.Cause = "It delivers " + words.Rate(e.Recent.Delivered) + " events a second"
 		f.Remedy = "If the backlog does not shrink, raise the emitter's concurrency, or send larger batches."
 	default:
 		return f, false
 	}
-	if f.Consequence = v.waiting(e); e.loses() && e.LastFailure != nil {
+	f.Consequence = v.waiting(e)
+	if e.loses() && e.LastFailure != nil {
 		f.Consequence = "The channel is at-most-once, so each failed attempt loses its events: " + words.Number(e.Ledger.Lost) + " so far. " + f.Consequence
 	}
 	return k.of(severity(critical), f), true
@@ -154,7 +176,9 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 		}
 		g := of.For(v.consumer(e.Channel))
 		if count++; count == 1 {
-			largest, c.first, c.refused = g, g.First, of.Newest.Class == delivery.ClassPermanent
+			largest = g
+			c.first = g.First
+			c.refused = of.Newest.Class == delivery.ClassPermanent
 		}
 		types[g.Type] = true
 		if g.First.Before(c.first) {

@@ -63,17 +63,20 @@ func (c *conditions) check(node string, families []*dto.MetricFamily, now time.T
 			if f.Since = c.since[f.Title]; f.Since.IsZero() {
 				f.Since = now.UTC()
 			}
-			if since[f.Title] = f.Since; now.Sub(f.Since) >= cond.after {
+			since[f.Title] = f.Since
+			if now.Sub(f.Since) >= cond.after {
 				found = append(found, f)
 			}
 		}
 	}
 	slices.SortFunc(found, func(a, b apitype.Finding) int { return strings.Compare(a.Title, b.Title) })
 	refused := refusedIn(r)
-	c.past, c.since = r.kept, since
+	c.past = r.kept
+	c.since = since
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.found, c.refused = found, refused
+	c.found = found
+	c.refused = refused
 }
 
 func (c *condition) kind() kind { return kind{c.name, []string{c.alert}} }

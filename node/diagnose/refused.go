@@ -90,7 +90,8 @@ func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
 		f.Consequence += " Only a webhook that got 504 may have been stored."
 	}
 	if spec.ValidName(channel) {
-		f.Channel, f.Title = channel, channel+" has refused "+words.Count(total, "request")
+		f.Channel = channel
+		f.Title = channel + " has refused " + words.Count(total, "request")
 	}
 	return requestsRejected.of(apitype.Warning, f)
 }

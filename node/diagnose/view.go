@@ -45,7 +45,9 @@ func (s *Service) look(ctx context.Context, consumer MayConsume) (*view, error) 
 	if err := cores.Step(ctx); err != nil {
 		return nil, err
 	}
-	v.now, v.cluster, v.members = s.deps.Cluster.Now().UTC(), s.deps.Cluster.Status(), slices.Clone(s.deps.Cluster.Members())
+	v.now = s.deps.Cluster.Now().UTC()
+	v.cluster = s.deps.Cluster.Status()
+	v.members = slices.Clone(s.deps.Cluster.Members())
 	for i := range v.members {
 		v.members[i].Reachable = v.members[i].Reachable || v.reports[v.members[i].ID] != nil
 	}
@@ -53,7 +55,8 @@ func (s *Service) look(ctx context.Context, consumer MayConsume) (*view, error) 
 	for node, r := range v.reports {
 		for i := range r.Emitters {
 			e := &r.Emitters[i]
-			if v.owned[ownedKey{node, e.Ref}] = e; node == s.deps.NodeID {
+			v.owned[ownedKey{node, e.Ref}] = e
+			if node == s.deps.NodeID {
 				continue
 			}
 			for _, series := range []history.Series{e.Ref, {ChannelIndex: e.Ref.ChannelIndex}, {}} {
@@ -98,7 +101,8 @@ func (s *Service) Emitter(ctx context.Context, channel, name string, consumer Ma
 			out.Findings = append(out.Findings, f)
 		}
 	}
-	out.Backlog, out.Findings = new(v.backlog(&all[i]).Answer()), ranked(out.Findings)
+	out.Backlog = new(v.backlog(&all[i]).Answer())
+	out.Findings = ranked(out.Findings)
 	if left, grows := v.secondsLeft(&all[i]); grows {
 		out.Backlog.CoversSeconds = new(math.Floor(left))
 	}
@@ -115,15 +119,19 @@ func (s *Service) Status(ctx context.Context, top int, consumer MayConsume) (api
 	if err != nil {
 		return apitype.Status{}, err
 	}
-	emitters, channels, sources := v.emitters(""), v.channels(), v.sources()
+	emitters := v.emitters("")
+	channels := v.channels()
+	sources := v.sources()
 	out := apitype.Status{
 		Cluster: v.cluster.ClusterName, NodeID: s.deps.Name, At: v.now, Nodes: v.nodes(emitters), Totals: v.totals(channels, emitters),
 		Channels: channels[:min(len(channels), top)], Sources: sources[:min(len(sources), top)], Emitters: []apitype.Emitter{},
 	}
 	out.Totals.Sources = len(sources)
 	findings := v.findings(out.Nodes, emitters, sources, groups.All)
-	out.Headline, out.Summary = headline(findings, emitters, out.Totals), summary(out.Nodes, out.Totals)
-	out.Findings, out.MoreFindings = findings[:min(len(findings), maxFindings)], max(0, len(findings)-maxFindings)
+	out.Headline = headline(findings, emitters, out.Totals)
+	out.Summary = summary(out.Nodes, out.Totals)
+	out.Findings = findings[:min(len(findings), maxFindings)]
+	out.MoreFindings = max(0, len(findings)-maxFindings)
 	slices.SortStableFunc(emitters, func(a, b emitter) int {
 		return cmp.Or(cmp.Compare(b.trouble(), a.trouble()), cmp.Compare(roughly(b.Recent.Delivered), roughly(a.Recent.Delivered)))
 	})
@@ -241,7 +249,10 @@ func (v *view) totals(channels []apitype.ChannelRate, emitters []emitter) apityp
 	}
 	for i := range emitters {
 		l := &emitters[i].Ledger
-		t.Pending, t.Parked, t.Dead, t.Poison = t.Pending+l.Pending, t.Parked+l.Parked, t.Dead+l.Dead, t.Poison+l.Poison
+		t.Pending += l.Pending
+		t.Parked += l.Parked
+		t.Dead += l.Dead
+		t.Poison += l.Poison
 		t.Balanced = t.Balanced && l.Balanced
 	}
 	return t

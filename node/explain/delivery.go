@@ -75,8 +75,14 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 	if !ok {
 		return false
 	}
-	d.State, d.DeadLetterID, d.Attempts, d.BatchID = l.State, l.ID, l.Attempts, l.BatchID
-	d.LastClass, d.LastStatus, d.LastReason, d.LastAttempt = l.Class.String(), int(l.Status), l.Reason, apitype.Timestamp(l.At)
+	d.State = l.State
+	d.DeadLetterID = l.ID
+	d.Attempts = l.Attempts
+	d.BatchID = l.BatchID
+	d.LastClass = l.Class.String()
+	d.LastStatus = int(l.Status)
+	d.LastReason = l.Reason
+	d.LastAttempt = apitype.Timestamp(l.At)
 	d.DeadLetteredAt = apitype.Timestamp(l.Stamp)
 	keeper := cmp.Or(em.Owner, "the next owner")
 	switch {
@@ -106,7 +112,10 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	}
 	r, tried := s.machine.Retry(em.EmitterRef, run.First)
 	if tried {
-		d.Attempts, d.LastClass, d.LastStatus, d.LastReason = r.Attempts, r.Class.String(), int(r.Status), r.Reason
+		d.Attempts = r.Attempts
+		d.LastClass = r.Class.String()
+		d.LastStatus = int(r.Status)
+		d.LastReason = r.Reason
 		d.FirstFailure, d.LastAttempt = apitype.Timestamp(r.FirstFailed), apitype.Timestamp(r.LastFailed)
 	}
 	if l, stuck := s.machine.StuckAt(em.EmitterRef, f.seq); stuck {

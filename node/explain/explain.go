@@ -86,7 +86,8 @@ func (s *Service) describe(ctx context.Context, q Query, f found) apitype.Explai
 	}
 	if f.readable {
 		e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
-		e.Type, e.Size = f.event.Type, len(f.event.Data)
+		e.Type = f.event.Type
+		e.Size = len(f.event.Data)
 		trace := f.event.Trace()
 		e.TraceID, e.TraceSampled = trace.ID(), trace.Sampled()
 		if q.MayConsume(f.channel.Name) { // key_from takes it from the data

@@ -67,7 +67,8 @@ func (f *found) read(log *logread.Reader) error {
 		return err
 	}
 	f.event, err = it.Request.Event(it.I)
-	f.stamp, f.readable = it.Request.StampOf(it.I), err == nil
+	f.stamp = it.Request.StampOf(it.I)
+	f.readable = err == nil
 	return err
 }
 

@@ -41,7 +41,9 @@ func (s *Service) locateMessage(ctx context.Context, id string) (out []found) {
 
 // explainQueued describes a pending event of a queue. The owner's lease lasts longer by the time of its commit.
 func (s *Service) explainQueued(f found, em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.Delivery) {
-	q, most, now := em.Spec.Queue, em.Spec.Retry.MaxAttempts, s.now()
+	q := em.Spec.Queue
+	most := em.Spec.Retry.MaxAttempts
+	now := s.now()
 	leaseEnds, delayEnds := time.Unix(0, r.LastFailed+r.RetryAfter), time.Unix(0, f.stamp).Add(emit.DelayOf(&f.event, q, em.Order))
 	switch {
 	case r.Class == delivery.ClassLease && leaseEnds.After(now):
@@ -72,7 +74,8 @@ func (r *resolved) noteLease(o command.Outcome) {
 	switch last := len(d.Failures) - 1; {
 	case !wasLeased || last < 0:
 	case o.Kind == delivery.Delivered: // so that receive was no failure
-		if d.Failures = d.Failures[:last]; last == 0 {
+		d.Failures = d.Failures[:last]
+		if last == 0 {
 			d.FirstFailure = ""
 		}
 	case r.leased && o.Attempts == 0:

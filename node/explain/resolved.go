@@ -94,12 +94,16 @@ func (s *Service) outcomesIn(ctx context.Context, c []byte, stamp int64, seq uin
 			r.assigned(cmd)
 		case command.Verdicts:
 			if !r.done && r.filteredBy(cmd, seq) {
-				r.done, r.answer.State, r.answer.Next = true, "filtered", "nothing: it did not match the emitter's types or filter, or the emitter was draining"
+				r.done = true
+				r.answer.State = "filtered"
+				r.answer.Next = "nothing: it did not match the emitter's types or filter, or the emitter was draining"
 				finished++
 			}
 		case command.Purge:
 			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && seq <= cmd.Last && r.answer.State == stateResolved {
-				r.done, r.answer.State, r.answer.Next = true, "discarded", "nothing: the queue was purged"
+				r.done = true
+				r.answer.State = "discarded"
+				r.answer.Next = "nothing: the queue was purged"
 				finished++
 			}
 		case command.Outcomes:
@@ -148,24 +152,42 @@ func (r *resolved) outcomes(cmd command.Outcomes, seq uint64) (all []command.Out
 // outcomes may follow.
 func (s *Service) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *apitype.Delivery) (final bool) {
 	d.Attempts += o.Attempts
-	d.LastAttempt, d.LastStatus, d.LastReason = apitype.Timestamp(o.At), int(o.Status), o.Reason
+	d.LastAttempt = apitype.Timestamp(o.At)
+	d.LastStatus = int(o.Status)
+	d.LastReason = o.Reason
 	switch o.Kind {
 	case delivery.Delivered, delivery.Replayed:
-		d.State, d.Next, d.LastClass, final = "delivered", "nothing: it is delivered", "", true
+		d.State = "delivered"
+		d.Next = "nothing: it is delivered"
+		d.LastClass = ""
+		final = true
 		if o.Reason != "" { // to a worker, or by a replay to a queue or to another emitter
-			d.Next, d.LastReason = d.Next+" "+o.Reason, ""
+			d.Next += " " + o.Reason
+			d.LastReason = ""
 		}
 	case delivery.Filtered:
-		if d.State, d.Next = "filtered", nextFiltered; o.Reason != "" {
-			d.Next, d.LastReason, d.LastAttempt = "nothing: "+o.Reason, "", ""
+		d.State = "filtered"
+		d.Next = nextFiltered
+		if o.Reason != "" {
+			d.Next = "nothing: " + o.Reason
+			d.LastReason = ""
+			d.LastAttempt = ""
 		}
 		return true
 	case delivery.Moved:
-		d.State, d.Next, d.LastReason, final = "delivered", "nothing: its receives were used up, so it was moved "+o.Reason, "", true
+		d.State = "delivered"
+		d.Next = "nothing: its receives were used up, so it was moved " + o.Reason
+		d.LastReason = ""
+		final = true
 	case delivery.Lost:
-		d.State, d.Next, d.LastClass, final = "lost", "nothing: an at-most-once channel tries once", o.Class.String(), true
+		d.State = "lost"
+		d.Next = "nothing: an at-most-once channel tries once"
+		d.LastClass = o.Class.String()
+		final = true
 	case delivery.Dead, delivery.Poison:
-		d.State, d.Next, d.LastClass = "discarded", "nothing: the dead letter was discarded", o.Class.String()
+		d.State = "discarded"
+		d.Next = "nothing: the dead letter was discarded"
+		d.LastClass = o.Class.String()
 	default:
 		d.LastClass = o.Class.String()
 		return false

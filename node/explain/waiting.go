@@ -94,7 +94,9 @@ func (s *Service) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64)
 	r, _ := s.machine.Retry(em.EmitterRef, first)
 	b := &apitype.Blocker{Attempts: r.Attempts, LastStatus: int(r.Status), LastReason: r.Reason}
 	if l, stuck := s.machine.StuckAt(em.EmitterRef, first); stuck {
-		first, b.State, b.DeadLetterID = l.Seq, l.State, l.ID
+		first = l.Seq
+		b.State = l.State
+		b.DeadLetterID = l.ID
 	}
 	for run, _ := s.machine.BatchOf(em.EmitterRef, first); first < run.Last && s.machine.Resolved(em.EmitterRef, first); {
 		first++ // a filtered event blocks nothing

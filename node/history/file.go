@@ -40,7 +40,8 @@ func (r *Rings) frozen() (rings [len(Spans)][]*frame) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, ring := range r.rings {
-		if rings[i] = slices.Clone(ring); len(ring) > 0 {
+		rings[i] = slices.Clone(ring)
+		if len(ring) > 0 {
 			last := *ring[len(ring)-1]
 			last.Rows = maps.Clone(last.Rows)
 			rings[i][len(ring)-1] = &last

@@ -58,13 +58,19 @@ func (f Figures) then(g Figures) Figures {
 
 // plus adds another series of the same time.
 func (f Figures) plus(g Figures) Figures {
-	f.Accepted, f.Delivered, f.Failed, f.Pending = f.Accepted+g.Accepted, f.Delivered+g.Delivered, f.Failed+g.Failed, f.Pending+g.Pending
+	f.Accepted += g.Accepted
+	f.Delivered += g.Delivered
+	f.Failed += g.Failed
+	f.Pending += g.Pending
 	return f.WithTimes(g)
 }
 
 // WithTimes adds what only the node with the view g knows.
 func (f Figures) WithTimes(g Figures) Figures {
-	f.Oldest, f.P99, f.Timed, f.Seconds = max(f.Oldest, g.Oldest), max(f.P99, g.P99), f.Timed+g.Timed, f.Seconds+g.Seconds
+	f.Oldest = max(f.Oldest, g.Oldest)
+	f.P99 = max(f.P99, g.P99)
+	f.Timed += g.Timed
+	f.Seconds += g.Seconds
 	return f
 }
 
@@ -72,7 +78,9 @@ func (f Figures) WithTimes(g Figures) Figures {
 func (f Figures) Rates(seconds float64) apitype.Rates {
 	r := apitype.Rates{Pending: float64(f.Pending), OldestSeconds: rounded(float64(f.Oldest)), P99Seconds: rounded(float64(f.P99))}
 	if seconds > 0 {
-		r.Accepted, r.Delivered, r.Failed = rounded(float64(f.Accepted)/seconds), rounded(float64(f.Delivered)/seconds), rounded(float64(f.Failed)/seconds)
+		r.Accepted = rounded(float64(f.Accepted) / seconds)
+		r.Delivered = rounded(float64(f.Delivered) / seconds)
+		r.Failed = rounded(float64(f.Failed) / seconds)
 	}
 	if f.Timed > 0 {
 		r.MeanSeconds = rounded(float64(f.Seconds / f.Timed))

@@ -75,7 +75,9 @@ func (s *Sampler) Sample(ctx context.Context) {
 	if watched := next.now.Sub(s.at); s.counts != nil && watched > 0 && watched < 3*Spans[0].Step {
 		s.Rings.add(next.now, watched, append(next.sums, next.emitters...), next.rows)
 	}
-	s.at, s.counts, s.latencies = next.now, next.newCounts, next.newLatencies
+	s.at = next.now
+	s.counts = next.newCounts
+	s.latencies = next.newLatencies
 }
 
 // sample is one reading, while it is taken.
@@ -103,11 +105,15 @@ func (s *sample) addChannel(c *fsm.ChannelInfo) {
 		e := Series{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex}
 		f := s.change(e, counts{row.Accepted, row.Delivered, row.Dead + row.Poison + row.Discarded + row.Lost})
 		f.Pending = float32(row.Pending)
-		s.rows[e], s.emitters = f.WithTimes(s.times(e, row.Paused)), append(s.emitters, e)
-		f, f.Accepted = s.rows[e], 0 // an event counts once, however many emitters get it
+		s.rows[e] = f.WithTimes(s.times(e, row.Paused))
+		s.emitters = append(s.emitters, e)
+		f = s.rows[e]
+		f.Accepted = 0 // an event counts once, however many emitters get it
 		sum = sum.plus(f)
 	}
-	s.rows[channel], s.rows[Series{}], s.sums = sum, s.rows[Series{}].plus(sum), append(s.sums, channel)
+	s.rows[channel] = sum
+	s.rows[Series{}] = s.rows[Series{}].plus(sum)
+	s.sums = append(s.sums, channel)
 }
 
 // change returns the rise of the counts. Failed falls when dead letters are replayed, which hides as many new ones.
@@ -132,7 +138,9 @@ func (s *sample) times(e Series, paused bool) (f Figures) {
 	s.newLatencies[e] = status.Latencies
 	if before, ok := s.latencies[e]; ok { // otherwise the counts include earlier times as the owner
 		l := status.Latencies.Since(before)
-		f.Timed, f.Seconds, f.P99 = float32(l.Count), float32(l.Seconds), float32(l.P99())
+		f.Timed = float32(l.Count)
+		f.Seconds = float32(l.Seconds)
+		f.P99 = float32(l.P99())
 	}
 	return f
 }

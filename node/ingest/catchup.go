@@ -41,7 +41,8 @@ func (s *sharedCatchUp) join() (run *catchUpRun, own bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.latest == nil || s.latest.stale() {
-		s.latest, own = &catchUpRun{began: time.Now(), done: make(chan struct{})}, true
+		s.latest = &catchUpRun{began: time.Now(), done: make(chan struct{})}
+		own = true
 	}
 	return s.latest, own
 }

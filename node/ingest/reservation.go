@@ -48,7 +48,8 @@ func (r *Reservation) Resize(size int64) bool {
 	}
 	own.bytes += more
 	a.mu.bytes += more
-	a.mu.shares[r.caller], r.bytes = own, size
+	a.mu.shares[r.caller] = own
+	r.bytes = size
 	return true
 }
 

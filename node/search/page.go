@@ -56,7 +56,8 @@ func (p *page) examine(ctx context.Context, it logread.Item, stamp int64) error 
 	if err != nil {
 		return err
 	}
-	p.out.Examined, p.reached = p.out.Examined+1, stamp
+	p.out.Examined++
+	p.reached = stamp
 	switch result.Verdict {
 	case filter.Match:
 		p.add(&e, it.Position(), stamp)

@@ -80,7 +80,8 @@ func (s *Service) Page(ctx context.Context, q Query) (none apitype.SearchResult,
 	if err != nil && next == start {
 		return none, err
 	}
-	p.out.Next, p.out.ReachedAt = apitype.Position(next), apitype.Timestamp(p.reached)
+	p.out.Next = apitype.Position(next)
+	p.out.ReachedAt = apitype.Timestamp(p.reached)
 	p.out.ToIndex = max(applied, q.After) // another node may have been ahead
 	if err := s.noteRange(&p.out, in); err != nil {
 		return none, err
@@ -105,7 +106,8 @@ func (s *Service) scan(ctx context.Context, p *page, in logread.Range, at event.
 			if err := p.examine(ctx, it, stamp); err != nil {
 				return at, err
 			}
-			if at = position; p.full() || time.Now().After(end) {
+			at = position
+			if p.full() || time.Now().After(end) {
 				return at, nil
 			}
 		}

@@ -56,7 +56,9 @@ func batch(do entryAction) func(*call, context.Context) (any, error) {
 		results, err := do(c, ctx, c.Entries)
 		out, name := batchResult{make([]entryResult, 0, len(results)), []entryFailure{}}, c.Action+"ResultEntry"
 		for i, r := range results {
-			if r.ID, r.XMLName.Local = c.Entries[i].ID, name; r.err == nil {
+			r.ID = c.Entries[i].ID
+			r.XMLName.Local = name
+			if r.err == nil {
 				out.Successful = append(out.Successful, r)
 			} else {
 				out.Failed = append(out.Failed, entryFailure{r.ID, true, KindOf(r.err).code, r.err.Error()})

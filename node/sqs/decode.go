@@ -76,7 +76,8 @@ func Decode(r *http.Request, body []byte) (q *Request, err error) {
 	case r.Method != http.MethodPost && r.Method != http.MethodGet:
 		return nil, invalidAction.Errorf("the method is %.16q, want POST or GET", r.Method)
 	case speaksJSON(r):
-		q.Action, err = strings.TrimPrefix(r.Header.Get(targetHeader), "AmazonSQS."), q.fromJSON(body)
+		q.Action = strings.TrimPrefix(r.Header.Get(targetHeader), "AmazonSQS.")
+		err = q.fromJSON(body)
 	default:
 		q.Action, err = q.fromQuery(r.URL.RawQuery + "&" + string(body))
 	}

@@ -33,10 +33,13 @@ func ChannelOf(queue string) string {
 // newQueue returns a queue with the defaults of SQS.
 func newQueue(name string) Queue {
 	e := spec.NewQueue("queue", name)
-	e.Retry.MaxAttempts, e.Queue.Body = 0, spec.BodyData
+	e.Retry.MaxAttempts = 0
+	e.Queue.Body = spec.BodyData
 	c := &spec.Channel{Name: ChannelOf(name), Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Dedup: spec.Dedup{Window: standardWindow}}
 	if e.Queue.FIFO() {
-		c.Order, c.OnMissingKey, c.Dedup = spec.OrderKey, spec.MissingKeyReject, spec.Dedup{Window: fifoWindow, OnFull: spec.OnFullReject}
+		c.Order = spec.OrderKey
+		c.OnMissingKey = spec.MissingKeyReject
+		c.Dedup = spec.Dedup{Window: fifoWindow, OnFull: spec.OnFullReject}
 	}
 	return Queue{Queue: e.Queue, Emitter: &e, Channel: c}
 }
@@ -49,7 +52,8 @@ func (q Queue) draft() Queue {
 	q.Channel, q.Queue = new(*q.Channel), new(*q.Queue)
 	q.Channel.Emitters = []spec.Emitter{*q.Emitter}
 	q.Emitter = &q.Channel.Emitters[0]
-	q.Emitter.Queue, q.SQS = q.Queue, sqs
+	q.Emitter.Queue = q.Queue
+	q.SQS = sqs
 	return q
 }
 

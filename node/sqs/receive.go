@@ -84,11 +84,13 @@ func (c *call) settle(ctx context.Context, entries []entry, acknowledge bool) ([
 	results, all := make([]entryResult, len(entries)), make([]Settlement, 0, len(entries))
 	var valid []*entryResult
 	for i, e := range entries {
-		if results[i].err = checkLease(e.VisibilityTimeout); e.ReceiptHandle == "" {
+		results[i].err = checkLease(e.VisibilityTimeout)
+		if e.ReceiptHandle == "" {
 			results[i].err = missing("ReceiptHandle")
 		}
 		if results[i].err == nil {
-			all, valid = append(all, Settlement{e.ReceiptHandle, acknowledge, seconds(e.VisibilityTimeout, 0)}), append(valid, &results[i])
+			all = append(all, Settlement{e.ReceiptHandle, acknowledge, seconds(e.VisibilityTimeout, 0)})
+			valid = append(valid, &results[i])
 		}
 	}
 	refusals, err := c.engine.Settle(ctx, c.queue, all)

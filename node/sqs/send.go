@@ -33,12 +33,15 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 		body := []byte(m.MessageBody)
 		r.MD5OfMessageBody, r.MD5OfMessageAttributes = md5Of(body), m.MessageAttributes.digest()
 		r.MD5OfMessageSystemAttributes = m.MessageSystemAttributes.digest()
-		events, valid = append(events, c.eventOf(m, body, r)), append(valid, r)
+		events = append(events, c.eventOf(m, body, r))
+		valid = append(valid, r)
 	}
 	event.AddTrace(events, c.trace)
 	sent, err := c.engine.Send(ctx, c.queue, events, len(entries)-len(events))
 	for i, s := range sent {
-		if valid[i].MessageID, valid[i].err = s.ID, s.Refusal; c.queue.FIFO() {
+		valid[i].MessageID = s.ID
+		valid[i].err = s.Refusal
+		if c.queue.FIFO() {
 			valid[i].SequenceNumber = sequenceNumber(s.Position)
 		}
 	}

@@ -117,7 +117,9 @@ func (s Signature) canonical(r *http.Request, body []byte) ([]byte, error) {
 	}
 	path := strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/")
 	text := append(make([]byte, 0, 512), r.Method+"\n"+path+"\n"+query+"\n"...)
-	previous, host, target := "", false, !speaksJSON(r)
+	previous := ""
+	host := false
+	target := !speaksJSON(r)
 	for name := range strings.SplitSeq(s.headers, ";") {
 		if name <= previous || name != strings.ToLower(name) {
 			return nil, incomplete.Errorf("SignedHeaders: want distinct names in lower case, sorted")
@@ -130,7 +132,8 @@ func (s Signature) canonical(r *http.Request, body []byte) ([]byte, error) {
 			value = strings.Join(strings.Fields(value), " ")
 		}
 		text = append(append(append(append(text, name...), ':'), value...), '\n')
-		previous, target = name, target || name == "x-amz-target"
+		previous = name
+		target = target || name == "x-amz-target"
 	}
 	if !host || !target {
 		return nil, incomplete.Errorf("SignedHeaders: must have host, and x-amz-target if the request has that header")

@@ -163,8 +163,13 @@ func (b *inBucket) reassign(term uint64) error {
 
 // Configure gives the cluster no reachable port, because it never has a peer.
 func (b *inBucket) Configure(c cluster.Config) cluster.Config {
-	c.Boundary, c.Timers = b.log, cluster.Timers{Heartbeat: soleElection, Election: soleElection}
-	c.RaftAddr, c.RaftAdvertise, c.GossipAddr, c.GossipAdvertise, c.TLS = "127.0.0.1:0", "", "", "", peer.TLS{}
+	c.Boundary = b.log
+	c.Timers = cluster.Timers{Heartbeat: soleElection, Election: soleElection}
+	c.RaftAddr = "127.0.0.1:0"
+	c.RaftAdvertise = ""
+	c.GossipAddr = ""
+	c.GossipAdvertise = ""
+	c.TLS = peer.TLS{}
 	return c
 }
 

@@ -134,7 +134,8 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 	found, err := rescue.Recover(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
 	if found != nil {
 		found.At = report.At // it names the report
-		report.Recovery, report.MayLose = *found, found.MayLose()
+		report.Recovery = *found
+		report.MayLose = found.MayLose()
 	}
 	if fresh != nil {
 		err = errors.Join(err, fresh.Close())

@@ -157,7 +157,9 @@ func (a *logRewrite) copy() error {
 		if err != nil {
 			return err
 		}
-		term, run, size = e.Term, append(run, e), size+len(e.Data)
+		term = e.Term
+		run = append(run, e)
+		size += len(e.Data)
 		if size < copied && len(run) < 1000 && i < a.last {
 			continue
 		}

@@ -136,7 +136,10 @@ func (s *Storage) openWAL(reserveBytes int64, markLost func(error) error, metric
 		return err
 	}
 	cfg := s.walConfig()
-	cfg.AllowDamage, cfg.MarkLost, cfg.ReserveBytes, cfg.Registerer = true, markLost, reserveBytes, metrics
+	cfg.AllowDamage = true
+	cfg.MarkLost = markLost
+	cfg.ReserveBytes = reserveBytes
+	cfg.Registerer = metrics
 	s.WAL, err = wal.Open(s.Dir.Join(logDir), cfg)
 	return err
 }

@@ -59,7 +59,10 @@ func (p *Liveness) look(done chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if moves := s.AppliedIndex != p.applied || s.HandedIndex != p.handed; moves || !s.Behind || !p.behind {
-		p.applied, p.handed, p.since, p.behind = s.AppliedIndex, s.HandedIndex, time.Now(), s.Behind
+		p.applied = s.AppliedIndex
+		p.handed = s.HandedIndex
+		p.since = time.Now()
+		p.behind = s.Behind
 	}
 	p.asking = nil
 	close(done)

@@ -45,7 +45,9 @@ func (s *tracedSink) Deliver(ctx context.Context, b *sink.Batch) (res sink.Resul
 // start continues the traces of the events, and never begins one for events without a context.
 func (s *tracedSink) start(b *sink.Batch) trace.Span {
 	n := len(b.Deliveries)
-	op, parent, links := delivering, b.Trace(), linksOf(n, b.Event)
+	op := delivering
+	parent := b.Trace()
+	links := linksOf(n, b.Event)
 	if isReplay(b) { // days later, nobody would look for it in the old trace
 		op, parent = replaying, event.Trace{}
 	}

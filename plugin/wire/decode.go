@@ -72,7 +72,9 @@ func (d *decoder) next(b *[]byte, f *field) bool {
 		d.err = protowire.ParseError(size)
 		return false
 	}
-	f.tag, f.raw, *b = protowire.EncodeTag(number, kind), (*b)[:head+size], (*b)[head+size:]
+	f.tag = protowire.EncodeTag(number, kind)
+	f.raw = (*b)[:head+size]
+	*b = (*b)[head+size:]
 	return true
 }
 
@@ -86,9 +88,11 @@ func (d *decoder) sinkBatch(b []byte, m *pluginv1.SinkBatch) (used []*slab) {
 		}
 		if len(free) == 0 {
 			s := slabs.Get().(*slab)
-			used, free = append(used, s), s[:]
+			used = append(used, s)
+			free = s[:]
 		}
-		m.Deliveries, free = append(m.Deliveries, d.delivery(f.value, &free[0])), free[1:]
+		m.Deliveries = append(m.Deliveries, d.delivery(f.value, &free[0]))
+		free = free[1:]
 	}
 	return used
 }

@@ -42,7 +42,8 @@ func find(ctx context.Context, root, dir string) ([]*mutant, error) {
 		if err != nil {
 			return nil, err
 		}
-		files, trees = append(files, f), append(trees, tree)
+		files = append(files, f)
+		trees = append(trees, tree)
 	}
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}}
 	config := types.Config{Importer: importer.ForCompiler(set, "gc", func(p string) (io.ReadCloser, error) { return os.Open(exports[p]) })}

@@ -68,7 +68,8 @@ func newRenamer(from, to string, files []string) renamer {
 	var names []string
 	for _, name := range files {
 		if top, _, nested := strings.Cut(name, "/"); nested && path.Ext(name) == ".go" && !folders[top] {
-			folders[top], names = true, append(names, regexp.QuoteMeta(top))
+			folders[top] = true
+			names = append(names, regexp.QuoteMeta(top))
 		}
 	}
 	from = regexp.QuoteMeta(from)

@@ -123,7 +123,8 @@ func (p *packer) writePack(ctx context.Context, src Source, last uint64) error {
 		if err != nil {
 			return fmt.Errorf("read entry %d for a pack: %w", index, err)
 		}
-		pack.entries, size = append(pack.entries, e), size+e.size()
+		pack.entries = append(pack.entries, e)
+		size += e.size()
 	}
 	stored, err := p.upload(ctx, packPrefix, pack.encode())
 	stored.Last = index
@@ -145,7 +146,9 @@ func (p *packer) upload(ctx context.Context, prefix string, data []byte) (part, 
 // comes last, so an interrupted import leaves no log. It returns ErrFenced if the store already has one.
 func (b *Bucket) Import(ctx context.Context, h Head, src Source) (err error) {
 	end := Mark{Index: src.Snapshot.Index}
-	h.Collected, h.Durable, h.Released = end, end, true
+	h.Collected = end
+	h.Durable = end
+	h.Released = true
 	if h.Catalog, err = (&packer{bucket: b, head: h}).write(ctx, src, end.Index); err != nil {
 		return err
 	}

@@ -51,9 +51,11 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 		if err != nil {
 			return h, err
 		}
-		silence, polled = silence+min(time.Since(polled), longestRound), time.Now()
+		silence += min(time.Since(polled), longestRound)
+		polled = time.Now()
 		if h.Nonce != seen.Nonce {
-			seen, silence = h, 0
+			seen = h
+			silence = 0
 			f.bucket.metrics.sawNewObject(h.Epoch)
 		}
 		if h.Released || silence >= takeOverAfter {
@@ -66,7 +68,10 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 // claim takes the log over. The follower must have caught up with h.
 func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, error) {
 	began := time.Now()
-	h.Epoch, h.Holder, h.Released, h.Time = h.Epoch+1, cfg.Holder, false, time.Time{}
+	h.Epoch++
+	h.Holder = cfg.Holder
+	h.Released = false
+	h.Time = time.Time{}
 	h, err := f.bucket.writeHead(ctx, h)
 	if err != nil {
 		return nil, err

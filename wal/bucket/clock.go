@@ -19,9 +19,11 @@ type holderClock struct {
 func (c *holderClock) observe(h Head) {
 	now := time.Now()
 	if h.Nonce != c.nonce && now.Sub(c.polled) <= takeOverAfter && !h.Time.IsZero() {
-		c.time, c.read = h.Time, now
+		c.time = h.Time
+		c.read = now
 	}
-	c.nonce, c.polled = h.Nonce, now
+	c.nonce = h.Nonce
+	c.polled = now
 }
 
 // HolderTime continues the last holder's Config.Now without a wall clock. It lags by one PUT and the time between two

@@ -49,7 +49,9 @@ func (c *Collector) Collect(ctx context.Context, upTo Mark, src Source) error {
 	if err := c.writer.changeHead(func(h *Head) { h.Catalog, h.Collected = key, upTo }); err != nil {
 		return err
 	}
-	c.key, c.catalog, c.collected = key, p.catalog, upTo
+	c.key = key
+	c.catalog = p.catalog
+	c.collected = upTo
 	return c.sweep(ctx)
 }
 

@@ -95,7 +95,8 @@ func (f *Follower) nextRun(objects *fetcher, last uint64) (run []segment, _ erro
 		if err != nil {
 			return run, err
 		}
-		run, size = append(run, s), size+fenceBytes
+		run = append(run, s)
+		size += fenceBytes
 		for _, e := range s.entries {
 			size += e.size()
 		}
@@ -128,7 +129,8 @@ func (f *Follower) take(run ...segment) error {
 			entries = append(entries, s.entries...)
 			at.Index += uint64(len(s.entries))
 		}
-		at.Number, epoch = s.number, max(epoch, s.epoch)
+		at.Number = s.number
+		epoch = max(epoch, s.epoch)
 	}
 	if err := f.deliver(entries); err != nil {
 		return err

@@ -47,7 +47,8 @@ func (w *Writer) changeHead(change func(*Head)) error {
 		return w.Err()
 	}
 	change(&h)
-	h.Durable, h.Time = w.Durable(), w.timeAfter(h.Time)
+	h.Durable = w.Durable()
+	h.Time = w.timeAfter(h.Time)
 	began := time.Now()
 	h, err := w.bucket.writeHead(w.ctx, h)
 	if err != nil {

@@ -54,7 +54,9 @@ type upload struct {
 func newWriter(b *Bucket, h Head, beat time.Time, end Mark, cfg Config) *Writer {
 	w := &Writer{bucket: b, claimed: h, cfg: cfg, wake: make(chan struct{}, 1), head: make(chan Head, 1)}
 	w.ctx, w.stop = context.WithCancelCause(context.Background())
-	w.mu.last, w.mu.durable, w.mu.beat = end.Index, end, beat
+	w.mu.last = end.Index
+	w.mu.durable = end
+	w.mu.beat = beat
 	w.head <- h
 	b.metrics.holder.Set(1)
 	b.metrics.sawNewObject(h.Epoch)
@@ -79,7 +81,9 @@ func (w *Writer) Append(e Entry) error {
 		w.mu.queue = append(w.mu.queue, &upload{segment: next, opened: time.Now()})
 	}
 	u := w.mu.queue[len(w.mu.queue)-1]
-	u.entries, u.bytes, w.mu.last = append(u.entries, e), u.bytes+e.size(), e.Index
+	u.entries = append(u.entries, e)
+	u.bytes += e.size()
+	w.mu.last = e.Index
 	loop.Poke(w.wake)
 	return nil
 }
@@ -135,7 +139,8 @@ func (w *Writer) send(u *upload) {
 	for len(w.mu.queue) > 0 && w.mu.queue[0].stored {
 		first := w.mu.queue[0]
 		w.mu.durable = Mark{Number: first.number, Index: first.entries[len(first.entries)-1].Index}
-		w.mu.queue, w.mu.sent = slices.Delete(w.mu.queue, 0, 1), w.mu.sent-1
+		w.mu.queue = slices.Delete(w.mu.queue, 0, 1)
+		w.mu.sent--
 	}
 	w.progress.Fire()
 	loop.Poke(w.wake)

@@ -54,7 +54,9 @@ type Message struct {
 
 // Fill completes an event that has the message's position as id and source, and the broker's time and subject.
 func (s Settings) Fill(e *plugin.Event, m Message) {
-	e.Type, e.DataContentType, e.Data = s.Type, Printable([]byte(m.ContentType)), m.Data
+	e.Type = s.Type
+	e.DataContentType = Printable([]byte(m.ContentType))
+	e.Data = m.Data
 	var id, source string
 	for _, a := range m.Attributes {
 		switch value := Printable([]byte(a.Value)); {

@@ -145,7 +145,9 @@ broker.session.timeout.ms=4000`
 
 func (c *Cluster) firstBroker(t testing.TB, controller string, proxy bool) string {
 	sasl := suite.FreeAddr(t)
-	c.Addr, c.SASLAddr, c.TLSAddr = suite.FreeAddr(t), sasl, suite.FreeAddr(t)
+	c.Addr = suite.FreeAddr(t)
+	c.SASLAddr = sasl
+	c.TLSAddr = suite.FreeAddr(t)
 	if proxy {
 		c.Proxy = suite.NewProxy(t, sasl)
 		c.SASLAddr = c.Proxy.Addr

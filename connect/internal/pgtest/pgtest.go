@@ -86,7 +86,9 @@ func (s *Server) run(dir string) {
 	host, port, _ := net.SplitHostPort(s.Addr)
 	s.Process = suite.NewProcess(s.t, s.bin+"/postgres", "-D", dir, "-h", host, "-p", port, "-k", "",
 		"--wal_level=logical", "--max_replication_slots=20", "--ssl=on", "--ssl_ca_file=server.crt")
-	s.dir, s.User, s.Crash = dir, owner(s.t), syscall.SIGQUIT
+	s.dir = dir
+	s.User = owner(s.t)
+	s.Crash = syscall.SIGQUIT
 	s.Start()
 }
 

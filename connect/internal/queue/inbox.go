@@ -51,7 +51,8 @@ func (in Inbox[T]) Take(ctx context.Context, req *plugin.ReadRequest) (records [
 			if len(records) == 0 {
 				timer.Reset(linger)
 			}
-			records, notes = append(records, &plugin.Record{Event: a.event}), append(notes, a.note)
+			records = append(records, &plugin.Record{Event: a.event})
+			notes = append(notes, a.note)
 			size += proto.Size(a.event)
 		case <-timer.C:
 			return records, notes, nil

@@ -62,7 +62,8 @@ func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.
 	err := running.Wait()
 	results := make([]*plugin.Result, len(messages))
 	for i, m := range messages {
-		if results[i] = m.Result; m.Result == nil {
+		results[i] = m.Result
+		if m.Result == nil {
 			results[i] = plugin.Failed(plugin.ClassOf(err), err)
 		}
 	}
@@ -100,9 +101,12 @@ func (s Sender) split(messages []*Message) (requests [][]*Message) {
 			continue
 		}
 		if last < 0 || len(requests[last]) == s.MaxMessages || size+len(m.Body) > s.MaxBytes {
-			requests, last, size = append(requests, nil), last+1, 0
+			requests = append(requests, nil)
+			last++
+			size = 0
 		}
-		requests[last], size = append(requests[last], m), size+len(m.Body)
+		requests[last] = append(requests[last], m)
+		size += len(m.Body)
 	}
 	return requests
 }

@@ -66,7 +66,8 @@ func Config(addr, format string) suite.Map {
 func (s *Server) Query(sql string) string {
 	s.t.Helper()
 	cmd := exec.Command(suite.Binary(s.t, "duckdb"), sql)
-	if cmd.Dir = s.Dir; s.Dir == "" {
+	cmd.Dir = s.Dir
+	if s.Dir == "" {
 		cmd.Dir = s.download()
 	}
 	out, err := cmd.CombinedOutput()

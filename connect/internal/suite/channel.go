@@ -114,7 +114,8 @@ type Ledger struct {
 func (c *Cluster) WaitFor(what string, done func(Ledger) bool) (l Ledger) {
 	c.t.Helper()
 	Eventually(c.t, what, func() error {
-		if c.get("/v1/channels/"+channelName+"/ledger", &l); !done(l) {
+		c.get("/v1/channels/"+channelName+"/ledger", &l)
+		if !done(l) {
 			return fmt.Errorf("the ledger is %+v", l)
 		}
 		return nil

@@ -156,7 +156,8 @@ func (c *Cluster) KillOwner(meanwhile func()) {
 func (c *Cluster) KillSourceOwner(meanwhile func()) {
 	var status struct{ Sources []struct{ Owner string } }
 	Eventually(c.t, "the source's owner", func() error {
-		if c.get("/v1/channels/"+channelName+"/sources", &status); status.Sources[0].Owner == "" {
+		c.get("/v1/channels/"+channelName+"/sources", &status)
+		if status.Sources[0].Owner == "" {
 			return errors.New("it has none")
 		}
 		return nil
@@ -168,7 +169,8 @@ func (c *Cluster) KillSourceOwner(meanwhile func()) {
 func (c *Cluster) KillLeader(meanwhile func()) {
 	var status struct{ Leader string }
 	Eventually(c.t, "a leader", func() error {
-		if c.get("/v1/cluster", &status); status.Leader == "" {
+		c.get("/v1/cluster", &status)
+		if status.Leader == "" {
 			return errors.New("none is known")
 		}
 		return nil

@@ -94,7 +94,10 @@ func (p *Process) Start() {
 	require.NoError(p.t, err)
 	defer log.Close()
 	cmd := exec.Command(p.argv[0], p.argv[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", append(os.Environ(), p.Env...), log, log
+	cmd.Dir = "/"
+	cmd.Env = append(os.Environ(), p.Env...)
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: p.Crash, Credential: p.User}
 	require.NoError(p.t, cmd.Start())
 	p.cmd = cmd

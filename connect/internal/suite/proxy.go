@@ -129,7 +129,9 @@ func newLateConn(c net.Conn, delay time.Duration) *lateConn {
 }
 
 func (c *lateConn) Write(b []byte) (int, error) {
-	chunk, before, done := bytes.Clone(b), c.last, make(chan struct{})
+	chunk := bytes.Clone(b)
+	before := c.last
+	done := make(chan struct{})
 	c.last = done
 	time.AfterFunc(c.delay, func() {
 		defer close(done)

@@ -36,7 +36,8 @@ func FreePorts(n int) (first int, err error) {
 			}
 			continue
 		}
-		first, ports.next = ports.next, ports.next+n
+		first = ports.next
+		ports.next += n
 		if unused(first, n) {
 			return first, nil
 		}
@@ -47,7 +48,9 @@ func takeBlock() error {
 	for _, block := range rand.Perm(blocks) {
 		first := firstPort + block*blockPorts
 		if lock, err := net.Listen("tcp", Addr(first)); err == nil {
-			ports.locks, ports.next, ports.end = append(ports.locks, lock), first+1, first+blockPorts
+			ports.locks = append(ports.locks, lock)
+			ports.next = first + 1
+			ports.end = first + blockPorts
 			return nil
 		}
 	}

@@ -117,7 +117,8 @@ func (b *inbox) take(p []byte) (int, netip.AddrPort, error) {
 	}
 	n, from := copy(p, m.data), m.from
 	if m.data = m.data[n:]; len(m.data) == 0 {
-		*m, b.messages = message{}, b.messages[1:]
+		*m = message{}
+		b.messages = b.messages[1:]
 	}
 	return n, from, nil
 }

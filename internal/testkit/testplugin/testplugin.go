@@ -107,7 +107,8 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*p
 			results = append(results, plugin.Failed(class, plugin.WithCode("E42", errors.New("it is "+d.Event.Id))))
 			continue
 		}
-		results, err = append(results, plugin.Delivered()), errors.Join(err, s.note(d.Event.Id))
+		results = append(results, plugin.Delivered())
+		err = errors.Join(err, s.note(d.Event.Id))
 	}
 	return results, err
 }

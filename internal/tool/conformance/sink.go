@@ -97,7 +97,9 @@ func (s *sinkSuite) takesPartAfterCrash(ctx context.Context) error {
 		return err
 	}
 	part := proto.CloneOf(s.first)
-	part.Deliveries, part.Partial, part.Replay = part.Deliveries[3:6], true, true
+	part.Deliveries = part.Deliveries[3:6]
+	part.Partial = true
+	part.Replay = true
 	return s.expectRepeat(ctx, part)
 }
 

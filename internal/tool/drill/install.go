@@ -45,7 +45,9 @@ func newSecrets(domain string) (Secrets, error) {
 	if err != nil {
 		return Secrets{}, err
 	}
-	admin, viewer, key := []byte(rand.Text()), []byte(rand.Text()), make([]byte, 32)
+	admin := []byte(rand.Text())
+	viewer := []byte(rand.Text())
+	key := make([]byte, 32)
 	rand.Read(key)
 	s := Secrets{
 		TLS: map[string][]byte{"ca.pem": ca.Cert, "gossip.key": base64.StdEncoding.AppendEncode(nil, key)},

@@ -301,7 +301,9 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 	}
 	if f.cfg.Source != "" {
 		end := b.end
-		o.Source, o.Partition, o.Offset = f.cfg.Source, f.cfg.Partition, &end
+		o.Source = f.cfg.Source
+		o.Partition = f.cfg.Partition
+		o.Offset = &end
 	}
 	var res apitype.SendResult
 	err := f.repeat(ctx, func() (err error) {

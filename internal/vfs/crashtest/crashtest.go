@@ -39,7 +39,8 @@ func Run(t testing.TB, disk *memfs.FS, change func(vfs.FS) error, check func(aft
 		if step == 0 || done && err != nil || !done && !errors.Is(err, syscall.EIO) {
 			t.Fatalf("with a fault at step %d, the change took %d steps and returned %v", failAt, step, err)
 		}
-		if cutPower(done); done {
+		cutPower(done)
+		if done {
 			return
 		}
 	}

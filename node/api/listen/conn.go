@@ -86,7 +86,8 @@ func (c *limitedConn) beginRequest(r *http.Request, clientName func(*http.Reques
 	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.URL.Path == "/console/login" {
 		c.of.listLocked(c, true)
 	}
-	if c.cancel = cancel; c.gone {
+	c.cancel = cancel
+	if c.gone {
 		cancel()
 	}
 	return r.WithContext(api.WithInputEnd(ctx, r.Context()))
@@ -168,7 +169,8 @@ func Evictable(ctx context.Context, client string, may bool) {
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
 	c.of.unlistLocked(c)
-	if c.client = cmp.Or(c.client, client); may {
+	c.client = cmp.Or(c.client, client)
+	if may {
 		c.of.listLocked(c, true)
 	}
 }

@@ -74,7 +74,8 @@ func (d *Descriptors) Fit(ports []*Listener, want Limits, log *slog.Logger) {
 	d.ports = len(ports)
 	fits := d.fit(want, open, log)
 	for _, l := range ports {
-		if l.resize(fits); d.lowered {
+		l.resize(fits)
+		if d.lowered {
 			l.trim()
 		}
 	}

@@ -33,7 +33,8 @@ func Serve(server *http.Server, l net.Listener) error {
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		if state == http.StateActive || state == http.StateIdle {
 			head := c.(counted).counter()
-			head.parsed, head.lines = state == http.StateActive, 0
+			head.parsed = state == http.StateActive
+			head.lines = 0
 		}
 	}
 	server.Handler = skipUnreadBody(limitHead(server.Handler))

@@ -57,7 +57,9 @@ type Listener struct {
 // Limit wraps l. The server needs ConnContext and Handler as well.
 func Limit(l net.Listener, limits Limits) *Listener {
 	c := &Listener{Listener: l, strangers: stranger.NewBudget(runtime.GOMAXPROCS(0))}
-	c.mu.limits, c.mu.from, c.mu.idle = limits, map[string]int{}, list.New()
+	c.mu.limits = limits
+	c.mu.from = map[string]int{}
+	c.mu.idle = list.New()
 	c.mu.spare = map[string]*list.List{}
 	c.mu.freed = sync.NewCond(&c.mu)
 	return c

@@ -134,7 +134,8 @@ func (c *Catalog) remember(d *fsm.DeadLetter, eventType string) string {
 	if !ok && eventType != "" && len(eventType) <= maxType && len(index) < maxTypes && len(c.names) < maxNames {
 		eventType = strings.Clone(eventType) // lets go of the request
 		i = uint16(len(c.names))
-		c.names, index[eventType] = append(c.names, eventType), i
+		c.names = append(c.names, eventType)
+		index[eventType] = i
 	}
 	key, at := placeOf(d)
 	b := c.types[key]
@@ -202,7 +203,8 @@ func (t *typeReader) read(d *fsm.DeadLetter) (string, error) {
 	}
 	if d.ChannelIndex != t.channelIndex {
 		t.close()
-		t.reader, t.channelIndex = t.deps.Reader.InTurns(t.ctx, d.ChannelIndex), d.ChannelIndex
+		t.reader = t.deps.Reader.InTurns(t.ctx, d.ChannelIndex)
+		t.channelIndex = d.ChannelIndex
 	}
 	defer t.reader.EndTurn() // the next read may wait for a core
 	it, err := t.reader.At(d.ChannelIndex, d.Position)

@@ -116,7 +116,8 @@ func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.D
 	var ids []string
 	open := map[delivery.EmitterRef][]uint64{}
 	for _, l := range letters {
-		ids, open[l.EmitterRef] = append(ids, l.ID), append(open[l.EmitterRef], l.Seq)
+		ids = append(ids, l.ID)
+		open[l.EmitterRef] = append(open[l.EmitterRef], l.Seq)
 	}
 	return s.auditedDrop(ctx, cause, ids, open)
 }

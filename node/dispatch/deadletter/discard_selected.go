@@ -32,7 +32,8 @@ type doomedLetter struct{ seq, events uint64 }
 func (c *Catalog) Doom(ctx context.Context, s Selector) (d Doomed, err error) {
 	var until int64
 	err = c.Select(ctx, s, fsm.LetterCursor{}, func(l *fsm.DeadLetter) bool {
-		d.emitter, until = l.EmitterRef, max(until, FailedAt(l))
+		d.emitter = l.EmitterRef
+		until = max(until, FailedAt(l))
 		d.Counts.Selected += Events(l)
 		if l.Claimed {
 			d.Counts.InReplay++
@@ -43,7 +44,8 @@ func (c *Catalog) Doom(ctx context.Context, s Selector) (d Doomed, err error) {
 	})
 	d.Counts.Until = apitype.Timestamp(until)
 	later := max(0, len(d.letters)-maxDiscarded)
-	d.Counts.Remaining, d.letters = eventsIn(d.letters[:later]), d.letters[later:]
+	d.Counts.Remaining = eventsIn(d.letters[:later])
+	d.letters = d.letters[later:]
 	return d, err
 }
 

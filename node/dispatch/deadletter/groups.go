@@ -70,7 +70,8 @@ func (t tally) add(d *fsm.DeadLetter, eventType string, now int64) {
 		g = &Group{Type: key.eventType, Rest: key == groupKey{}, First: at, Newest: *d}
 		t[key] = g
 	}
-	g.Events, g.First = g.Events+Events(d), min(g.First, at)
+	g.Events += Events(d)
+	g.First = min(g.First, at)
 	if at >= FailedAt(&g.Newest) {
 		g.Newest = *d
 	}
@@ -88,7 +89,8 @@ func (t tally) shown() (all []*Group) {
 		if rest == nil {
 			rest = &Group{Rest: true, First: g.First, Newest: g.Newest}
 		}
-		rest.Events, rest.First = rest.Events+g.Events, min(rest.First, g.First)
+		rest.Events += g.Events
+		rest.First = min(rest.First, g.First)
 		if FailedAt(&g.Newest) > FailedAt(&rest.Newest) {
 			rest.Newest = g.Newest
 		}
@@ -96,7 +98,8 @@ func (t tally) shown() (all []*Group) {
 			rest.LastHour[i] += n
 		}
 	}
-	if all = slices.Clone(all[:min(len(all), maxShown)]); rest != nil {
+	all = slices.Clone(all[:min(len(all), maxShown)])
+	if rest != nil {
 		all = append(all, rest)
 	}
 	return all
@@ -175,7 +178,8 @@ func (c *counter) add(d *fsm.DeadLetter) {
 	}
 	if c.byState == nil || d.EmitterRef != c.emitter {
 		c.endEmitter()
-		c.emitter, c.byState = d.EmitterRef, map[string]tally{}
+		c.emitter = d.EmitterRef
+		c.byState = map[string]tally{}
 	}
 	t := c.byState[d.State]
 	if t == nil {
@@ -224,8 +228,13 @@ func (g *Group) For(consumer bool) apitype.Group {
 		First: time.Unix(0, g.First).UTC(), Last: time.Unix(0, FailedAt(d)).UTC(), LastHour: g.LastHour[:],
 	}
 	if !g.Rest {
-		out.Type, out.Fingerprint, out.Class, out.Status = g.Type, d.Fingerprint.String(), d.Class.String(), int(d.Status)
-		out.Example, out.Reason, out.Response = d.ID, d.Reason, g.Response.For(consumer)
+		out.Type = g.Type
+		out.Fingerprint = d.Fingerprint.String()
+		out.Class = d.Class.String()
+		out.Status = int(d.Status)
+		out.Example = d.ID
+		out.Reason = d.Reason
+		out.Response = g.Response.For(consumer)
 	}
 	if out.Reason == delivery.ReasonNeverSent && g.Response.Len() > 0 { // the example has shown which of its two causes applies
 		out.Reason = "the event is invalid"

@@ -96,7 +96,8 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	if moved || (allowed && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
 		pause := pruneShare * time.Since(now)
-		k.hurryAt, k.pruneAt = time.Now().Add(pause), time.Now().Add(max(pruneEvery, pause))
+		k.hurryAt = time.Now().Add(pause)
+		k.pruneAt = time.Now().Add(max(pruneEvery, pause))
 		k.forceAt = now.Add(forcePruneEvery)
 	}
 }

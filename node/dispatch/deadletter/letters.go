@@ -136,7 +136,8 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 		return x, fmt.Errorf("dead letter %s: %w", d.ID, err)
 	}
 	if d.NeverSent(it.Request.Envelope(it.I).Flags&event.FlagPoison != 0) {
-		x.Shared, x.BatchID = false, fsm.KeptPoisonID(d.BatchID, d.Position)
+		x.Shared = false
+		x.BatchID = fsm.KeptPoisonID(d.BatchID, d.Position)
 	}
 	return x, nil
 }

@@ -178,7 +178,8 @@ type ownedBy struct {
 
 // group groups the open dead letters by emitter. All other ids get their final status.
 func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
-	groups, statuses = map[ownedBy][]string{}, map[string]emit.ReplayStatus{}
+	groups = map[ownedBy][]string{}
+	statuses = map[string]emit.ReplayStatus{}
 	for _, id := range ids {
 		if _, seen := statuses[id]; seen {
 			continue

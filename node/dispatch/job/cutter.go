@@ -28,9 +28,11 @@ type item = deadletter.Logged
 func (s *step) append(it item) {
 	it.Event = it.Event.Clone()
 	if len(s.batch.Deliveries) == 0 {
-		s.batch.First, s.accepted = it.Seq, it.Accepted
+		s.batch.First = it.Seq
+		s.accepted = it.Accepted
 	}
-	s.batch.Deliveries, s.batch.Last = append(s.batch.Deliveries, it.Delivery), it.Seq
+	s.batch.Deliveries = append(s.batch.Deliveries, it.Delivery)
+	s.batch.Last = it.Seq
 	s.bytes += it.Bytes
 }
 
@@ -66,13 +68,15 @@ func (c *cutter) refuse(it item, reason string) {
 // cut ends the open step. Its batch gets an id from the job, unless it has one.
 func (c *cutter) cut(next uint64) {
 	s := c.open
-	c.open, s.next = new(step), next
+	c.open = new(step)
+	s.next = next
 	if s.batch.ID == "" {
 		seqs := make([]uint64, len(s.batch.Deliveries))
 		for i := range seqs {
 			seqs[i] = s.batch.Deliveries[i].Seq
 		}
-		s.batch.ID, s.batch.Job = c.job.BatchID(seqs), c.job.Name()
+		s.batch.ID = c.job.BatchID(seqs)
+		s.batch.Job = c.job.Name()
 	}
 	c.stopped = c.stopped || !c.yield(s)
 }

@@ -26,9 +26,13 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	var states [command.JobAborted + 1]float64
 	var delivered, failed, skipped, gone, pending uint64
 	for _, j := range m.machine.Jobs() {
-		if states[j.State]++; !j.State.Final() {
-			delivered, failed, skipped = delivered+j.Delivered, failed+j.Failed, skipped+j.Skipped
-			gone, pending = gone+j.Gone, pending+j.Pending()
+		states[j.State]++
+		if !j.State.Final() {
+			delivered += j.Delivered
+			failed += j.Failed
+			skipped += j.Skipped
+			gone += j.Gone
+			pending += j.Pending()
 		}
 	}
 	for state := command.JobRunning; state <= command.JobAborted; state++ {

@@ -21,12 +21,17 @@ type Preview struct {
 func (s *Service) Preview(ctx context.Context, j *fsm.Job, limit uint64) (p Preview, err error) {
 	err = s.read(ctx, j, func(st *step) bool {
 		if n := len(st.batch.Deliveries); n > 0 {
-			p.Selected, p.Batches, p.Oldest = p.Selected+uint64(n), p.Batches+1, cmp.Or(p.Oldest, st.accepted)
+			p.Selected += uint64(n)
+			p.Batches++
+			p.Oldest = cmp.Or(p.Oldest, st.accepted)
 		}
 		if st.refused.Failed > 0 {
-			p.Refused, p.Refusal = p.Refused+st.refused.Failed, cmp.Or(p.Refusal, st.refused.Failures[0].Reason)
+			p.Refused += st.refused.Failed
+			p.Refusal = cmp.Or(p.Refusal, st.refused.Failures[0].Reason)
 		}
-		p.Skipped, p.Gone, p.Complete = p.Skipped+st.results.Skipped+st.refused.Failed, p.Gone+st.results.Gone, st.next > j.Last
+		p.Skipped += st.results.Skipped + st.refused.Failed
+		p.Gone += st.results.Gone
+		p.Complete = st.next > j.Last
 		return p.Batches < limit
 	})
 	if ctx.Err() != nil {

@@ -53,7 +53,8 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 			p.cmd.Add(head.results)
 			p.cmd.Add(head.refused)
 			p.cmd.Filtered = append(p.cmd.Filtered, head.filtered...)
-			p.cmd.Next, p.cmd.Resolved = head.next, append(p.cmd.Resolved, head.resolved...)
+			p.cmd.Next = head.next
+			p.cmd.Resolved = append(p.cmd.Resolved, head.resolved...)
 			if len(p.cmd.Resolved)+len(p.cmd.Filtered)+len(p.cmd.Blocked) < commitItems {
 				continue
 			}
@@ -84,7 +85,10 @@ func (p *progress) commit(ctx context.Context) error {
 	if res.Status != command.OK {
 		return fmt.Errorf("commit progress: %s: %s", res.Status, res.Message)
 	}
-	p.cmd.From, p.cmd.JobResults, p.cmd.Resolved, p.cmd.Filtered = p.cmd.Next, command.JobResults{}, nil, nil
+	p.cmd.From = p.cmd.Next
+	p.cmd.JobResults = command.JobResults{}
+	p.cmd.Resolved = nil
+	p.cmd.Filtered = nil
 	return nil
 }
 

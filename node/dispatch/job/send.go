@@ -46,7 +46,8 @@ func (s supplier) send(ctx context.Context, turn *emit.Turn) {
 	if behind {
 		s.fail(s.batch.Deliveries, emit.Result{Reason: "not sent: " + err.Error()})
 	}
-	s.made, s.batch.Deliveries = err == nil || behind, nil // the step may stay in the window for long
+	s.made = err == nil || behind
+	s.batch.Deliveries = nil // the step may stay in the window for long
 	if s.results.Failed > 0 && (!s.job.FromLog || s.cfg.OnKeyFailure == "park") {
 		s.results.Blocked = turn.End(failedEvent)
 	} else {

@@ -48,7 +48,8 @@ func (d *decoder) flush() {
 		copyData(d.deliveries[done:])
 	}
 	clear(d.queue)
-	d.queue, d.requests = d.queue[:0], 0
+	d.queue = d.queue[:0]
+	d.requests = 0
 }
 
 // keepsMoreAlive reports whether the buffers that the events share are over an eighth larger than the events. An
@@ -96,8 +97,11 @@ func decode(out []emit.Delivery, events []logread.Numbered) (err error) {
 		if d.Event, err = n.Request.Event(n.I); err != nil {
 			return err
 		}
-		d.Seq, d.Position, d.Accepted = n.Seq, n.Position(), n.Request.StampOf(n.I)
-		d.OrderKey, d.Poison = envelope.OrderKey, envelope.Flags&event.FlagPoison != 0
+		d.Seq = n.Seq
+		d.Position = n.Position()
+		d.Accepted = n.Request.StampOf(n.I)
+		d.OrderKey = envelope.OrderKey
+		d.Poison = envelope.Flags&event.FlagPoison != 0
 	}
 	return nil
 }

@@ -307,7 +307,8 @@ func (r *Runners) catchUp(ctx context.Context, logger *slog.Logger) bool {
 		if applied, _ := r.deps.Machine.Applied(); needed != 0 && applied >= needed {
 			err = nil
 		}
-		if failures.Note(ctx, err); err == nil {
+		failures.Note(ctx, err)
+		if err == nil {
 			break
 		}
 		loop.Sleep(ctx, restartPause)

@@ -53,7 +53,8 @@ func (p *Placer) step(ctx context.Context) error {
 func (p *Placer) plan(now time.Time) []move {
 	nodes, mayMove := p.Members()
 	if !mayMove {
-		p.unevenSince, p.asked = time.Time{}, nil
+		p.unevenSince = time.Time{}
+		p.asked = nil
 		return p.firstOwners(nodes)
 	}
 	emitters := p.Machine.Ownerships()

@@ -22,7 +22,8 @@ func (s *source) markForQueues(deliveries []emit.Delivery) {
 		case to != "" && to != s.emitter.Name:
 			d.Foreign, d.Reason = true, "it is addressed to the emitter "+to
 		case s.emitter.Queue != nil && len(d.Event.Data) > maxQueuedBytes && !d.Poison:
-			d.Poison, d.Reason = true, fmt.Sprintf("the data has %d bytes, but a queue carries at most %d", len(d.Event.Data), maxQueuedBytes)
+			d.Poison = true
+			d.Reason = fmt.Sprintf("the data has %d bytes, but a queue carries at most %d", len(d.Event.Data), maxQueuedBytes)
 		}
 	}
 }

@@ -66,7 +66,8 @@ func (g *RowGate) reserve(next *write) error {
 	use, owners := retention.LetterUse(own, all, g.maxOpen), g.owners(ch)
 	for _, w := range g.written {
 		if w.ChannelIndex == next.ChannelIndex {
-			use.Own, use.Used = use.Own+w.letters*owners, use.Used+w.letters*owners
+			use.Own += w.letters * owners
+			use.Used += w.letters * owners
 		} else {
 			use.Used += w.letters
 		}
@@ -109,7 +110,8 @@ func (p *proposer) withinShare(outcomes []emit.Outcome) []emit.Outcome {
 		if !use.Fits(1) {
 			return true
 		}
-		use.Own, use.Used = use.Own+1, use.Used+1
+		use.Own++
+		use.Used++
 		return false
 	})
 	if len(kept) < len(outcomes) && !p.overShare.Swap(true) {

@@ -163,7 +163,9 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 		if n.Seq == next.First {
 			ends[0] = n.Position()
 		}
-		if ends[1], reached = n.Position(), n.Seq; len(resolved) > 0 && resolved[0] == n.Seq {
+		ends[1] = n.Position()
+		reached = n.Seq
+		if len(resolved) > 0 && resolved[0] == n.Seq {
 			resolved = resolved[1:]
 		} else {
 			wanted.add(n)

@@ -30,7 +30,8 @@ func (c *controls) set(ref delivery.EmitterRef, to control) {
 	if c.of == nil {
 		c.of = map[delivery.EmitterRef]control{}
 	}
-	if c.of[ref] = to; to.run == nil && to.failed == nil && to.catchingUp.IsZero() {
+	c.of[ref] = to
+	if to.run == nil && to.failed == nil && to.catchingUp.IsZero() {
 		delete(c.of, ref)
 	}
 }

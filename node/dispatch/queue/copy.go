@@ -83,7 +83,8 @@ func (s *Service) copyTo(ctx context.Context, to fsm.EmitterInfo, b *emit.Batch,
 func (s *Service) copyOf(b *emit.Batch, d *emit.Delivery, emitter, from string) event.Event {
 	id, sent := s.Origin(&d.Event, d.Position, d.Accepted)
 	e := d.Event
-	e.Extensions, e.ServerID = slices.Clone(e.Extensions), false // so that a repeat is a duplicate
+	e.Extensions = slices.Clone(e.Extensions)
+	e.ServerID = false // so that a repeat is a duplicate
 	e.SetOwn(event.ExtensionQueue, emitter)
 	e.SetOwn(event.ExtensionCopy, fmt.Sprint(b.ID, "/", d.Seq))
 	e.SetOwn(event.ExtensionMessageID, id)

@@ -116,7 +116,8 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 		in, invalid := filter.NewInput(e), n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
 		for _, x := range active {
 			// Stopping inside an event divides the group, so it is the last resort.
-			if t.decideEvent(x, in, e.Addressee(), invalid); time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
+			t.decideEvent(x, in, e.Addressee(), invalid)
+			if time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
 				return false
 			}
 		}
@@ -134,7 +135,8 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 // decideEvent adds the verdict for the emitter's next event.
 func (t *turn) decideEvent(x *tally, in *filter.Input, addressee string, invalid bool) {
 	f, v := x.filter, &x.verdicts
-	v.Last, f.served = v.Last+1, t.began
+	v.Last++
+	f.served = t.began
 	if addressee != "" {
 		if addressee == f.Emitter {
 			v.Selected = append(v.Selected, v.Last)

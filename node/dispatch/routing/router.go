@@ -108,7 +108,8 @@ func (c *channelFilters) start(ctx context.Context, rounds *sync.WaitGroup, ende
 	rounds.Go(func() {
 		defer stop()
 		advanced, err := round(ctx)
-		if c.failures.Note(ctx, err); !advanced {
+		c.failures.Note(ctx, err)
+		if !advanced {
 			loop.Sleep(ctx, idlePause)
 		}
 		c.running.Store(false)
@@ -165,7 +166,9 @@ func (r *Router) update(c *channelFilters, ranges []fsm.Undecided) (due []*emitt
 			}
 		}
 		delete(known, u.Emitter)
-		if f.Undecided, c.filters[u.Emitter] = u, f; u.First <= u.Last {
+		f.Undecided = u
+		c.filters[u.Emitter] = f
+		if u.First <= u.Last {
 			due = append(due, f)
 		}
 	}

@@ -41,7 +41,8 @@ func (t *heldTurn) evaluate(ctx context.Context, w *Workers, channel string, s *
 func (t *heldTurn) take() (leave func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if leave, t.leave = t.leave, nil; leave != nil {
+	leave, t.leave = t.leave, nil
+	if leave != nil {
 		t.pause.Stop()
 	}
 	return leave

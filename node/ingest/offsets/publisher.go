@@ -88,7 +88,9 @@ func (p *Publisher) Run(ctx context.Context) {
 func (p *Publisher) leads() bool {
 	term, leads := p.deps.Cluster.Status().Term, p.deps.Cluster.IsLeader()
 	if !leads || term != p.term {
-		p.term, p.mirror, p.failure = term, nil, nil
+		p.term = term
+		p.mirror = nil
+		p.failure = nil
 		p.metrics.end(nil)
 	}
 	return leads

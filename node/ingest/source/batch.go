@@ -64,7 +64,8 @@ func newBatch(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, limits ev
 			return nil, fmt.Errorf("record %d: %w", i, err)
 		case len(raw.Data) > recordBytes: // checkBounds allows only one
 			parts := split(raw)
-			b.overflow, b.events[i] = parts[:len(parts)-1], parts[len(parts)-1]
+			b.overflow = parts[:len(parts)-1]
+			b.events[i] = parts[len(parts)-1]
 		case record.Poison != "":
 			b.events[i] = event.Invalid(raw, record.Poison)
 		default:

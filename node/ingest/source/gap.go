@@ -22,7 +22,8 @@ func (r *runner) readToGap(ctx context.Context) {
 	found := !r.info.Gap.Open && r.repeat(ctx, func(ctx context.Context, p Plugin) error {
 		err := r.read(ctx, p)
 		if plugin.IsGap(err) {
-			gap, err = err, nil
+			gap = err
+			err = nil
 		}
 		return err
 	})
@@ -49,7 +50,8 @@ func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
 		if err == nil && result.Status == command.VersionMismatch {
 			if err = r.catchUp(finish); err == nil {
 				now, _ := r.Machine.Source(c.Source)
-				if c.Revision = now.Revision; !now.Gap.Open {
+				c.Revision = now.Revision
+				if !now.Gap.Open {
 					continue
 				}
 			}

@@ -125,7 +125,9 @@ func (r *runner) setState(state string, reason error) {
 	r.mu.Lock()
 	h := &r.mu.health
 	before := *h
-	h.State, h.Error, h.Quoted = state, "", foreign.In(reason)
+	h.State = state
+	h.Error = ""
+	h.Quoted = foreign.In(reason)
 	if reason != nil {
 		h.Error = fmt.Sprintf("%.1024s", reason)
 	}

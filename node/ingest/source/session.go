@@ -67,7 +67,8 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 	for b := range batches {
 		if err := s.take(ctx, finish, b); err != nil {
 			cancel()
-			if reader.Wait(); plugin.IsGap(readErr) { // the next process might not find it
+			reader.Wait()
+			if plugin.IsGap(readErr) { // the next process might not find it
 				return readErr
 			}
 			return err
@@ -116,7 +117,10 @@ func (s *session) prepare(ctx context.Context, b *batch) (all []proposal) {
 }
 
 func (s *session) next(cmd command.SourceRequest, events []event.Event) proposal {
-	cmd.Source, cmd.Epoch, cmd.After, cmd.ID = s.info.Index, s.info.Epoch, s.last, rand.Uint64()
+	cmd.Source = s.info.Index
+	cmd.Epoch = s.info.Epoch
+	cmd.After = s.last
+	cmd.ID = rand.Uint64()
 	s.last = cmd.ID
 	return proposal{cmd: cmd, events: events}
 }
@@ -163,7 +167,8 @@ func (s *session) commit(ctx, finish context.Context, p proposal) error {
 		case status == command.StaleSpec:
 			err = s.catchUp(ctx)
 		case status == command.DedupFull:
-			err, pause = errors.New("the channel's dedup window is full"), dedupPause
+			err = errors.New("the channel's dedup window is full")
+			pause = dedupPause
 		case status == command.TooMany:
 			return errors.New("commit: the channel cannot store the offsets of more partitions")
 		default:

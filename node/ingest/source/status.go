@@ -72,7 +72,9 @@ func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) ap
 		st.LastCommit = time.Unix(0, info.LastStamp).UTC()
 	}
 	if info.Gap.Open {
-		st.State, st.Error, st.GapSince = stateFailing, describeGap(info, consumer), time.Unix(0, info.Gap.FoundAt).UTC()
+		st.State = stateFailing
+		st.Error = describeGap(info, consumer)
+		st.GapSince = time.Unix(0, info.Gap.FoundAt).UTC()
 	}
 	if info.Gap.Skipping && st.State != stateRunning {
 		st.Error = strings.TrimSuffix("the next start skips a gap; "+st.Error, "; ")

@@ -25,10 +25,12 @@ func (l *MemLog) StoreLogs(logs []*raft.Log) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.logs == nil {
-		l.logs, l.first = map[uint64]raft.Log{}, 1
+		l.logs = map[uint64]raft.Log{}
+		l.first = 1
 	}
 	for _, x := range logs {
-		l.logs[x.Index], l.last = *x, x.Index
+		l.logs[x.Index] = *x
+		l.last = x.Index
 	}
 	return nil
 }

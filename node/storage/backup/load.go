@@ -39,7 +39,8 @@ func Load(r *archive.Reader, m *fsm.Machine, log Log) (Summary, error) {
 		if e.Command {
 			entry.Type = raft.LogCommand
 		}
-		batch, size = append(batch, entry), size+len(e.Data)
+		batch = append(batch, entry)
+		size += len(e.Data)
 		if size < loadBytes && len(batch) < loadEntries && e.Index < r.Header.Index {
 			return nil
 		}

@@ -174,7 +174,8 @@ func (p *pacedWriter) Write(b []byte) (total int, err error) {
 			return total, err
 		}
 		n, err := p.w.Write(piece)
-		total, *p.written = total+n, *p.written+int64(n)
+		total += n
+		*p.written += int64(n)
 		if err != nil {
 			return total, err
 		}

@@ -232,7 +232,8 @@ func (r *Reader) scanCarried(ctx context.Context, channelIndex uint64, from even
 		}
 		_, err = r.carriedItems(channelIndex, run, seq, run.Last, func(n Numbered) bool {
 			p := n.Position()
-			if from = p; p.Index >= first {
+			from = p
+			if p.Index >= first {
 				return false
 			}
 			from.Ordinal++

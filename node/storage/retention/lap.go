@@ -43,7 +43,8 @@ func (k *LogKeeper) lapStep(s wal.Stats) uint64 {
 	pinned := k.Log.SizeFrom(floor)
 	if k.lapEnd > 0 && (floor > k.lapEnd || pinned < limit-reserve(s)) {
 		k.Logger.Info("finished carrying the backlog", "pinned", pinned)
-		k.lapEnd, k.lapDone = 0, s.Last
+		k.lapEnd = 0
+		k.lapDone = s.Last
 	}
 	if s.LowWater || time.Since(k.steppedAt) < stepPause || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
 		return 0
@@ -61,7 +62,8 @@ func (k *LogKeeper) lapStep(s wal.Stats) uint64 {
 	if room <= 0 {
 		return 0
 	}
-	room, k.budget = min(room, budgetMost), 2*budgetMost // a step may end a little beyond its aim
+	room = min(room, budgetMost)
+	k.budget = 2 * budgetMost // a step may end a little beyond its aim
 	entries := sort.Search(int(k.lapEnd-floor), func(n int) bool { return k.span(floor, floor+uint64(n)+1) >= room })
 	return floor + uint64(entries) + 1
 }
@@ -77,6 +79,7 @@ func (k *LogKeeper) underWay(s wal.Stats, floor uint64) int64 {
 // endStep gives up the log behind a step at once, whatever retention.keep says.
 func (k *LogKeeper) endStep(ctx context.Context) error {
 	_, err := k.propose(ctx, command.Yield{Index: k.pass})
-	k.pass, k.steppedAt = 0, time.Now()
+	k.pass = 0
+	k.steppedAt = time.Now()
 	return err
 }

@@ -268,7 +268,8 @@ func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	}
 	k.snapshotAt = time.Now()
 	err := k.Cluster.TakeSnapshot()
-	if k.snapshotTook = time.Since(k.snapshotAt); err != nil {
+	k.snapshotTook = time.Since(k.snapshotAt)
+	if err != nil {
 		return err
 	}
 	if stats = k.Log.Stats(); stats.Segments < 2 || !nearlyFull(stats) || !k.held(stats) {

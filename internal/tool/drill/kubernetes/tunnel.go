@@ -92,7 +92,9 @@ func startTunnel(args []string) *tunnel {
 	ctx, stop := context.WithCancel(context.Background())
 	t := &tunnel{stop: stop, listening: make(chan struct{}), ended: make(chan struct{})}
 	cmd := exec.CommandContext(ctx, "kubectl", args...)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = t, t, 10*time.Second
+	cmd.Stdout = t
+	cmd.Stderr = t
+	cmd.WaitDelay = 10 * time.Second
 	go func() {
 		defer close(t.ended)
 		defer stop()

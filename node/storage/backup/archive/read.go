@@ -161,7 +161,9 @@ func (r *Reader) next() error {
 	if crc32.Checksum(frame[:end], castagnoli) != binary.LittleEndian.Uint32(frame[end:]) {
 		return r.damaged("the checksum of a frame does not match")
 	}
-	if r.kind, r.payload = frame[0], frame[frameHead:end]; r.kind != kindEnd {
+	r.kind = frame[0]
+	r.payload = frame[frameHead:end]
+	if r.kind != kindEnd {
 		r.sum.Write(frame)
 	}
 	return nil
@@ -173,7 +175,9 @@ func (r *Reader) take(b []byte, n int) ([]byte, error) {
 		step := min(n, 1<<20)
 		b = slices.Grow(b, step)
 		got, err := io.ReadFull(r.in, b[len(b):len(b)+step])
-		b, n, r.offset = b[:len(b)+got], n-got, r.offset+int64(got)
+		b = b[:len(b)+got]
+		n -= got
+		r.offset += int64(got)
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil, fmt.Errorf("%w: it is cut off after %d bytes", ErrDamaged, r.offset)
 		}
