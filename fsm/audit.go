@@ -107,11 +107,17 @@ func readAuditRecord(s *state, id rowID, r *wire.Reader) {
 	rec := &AuditRecord{Seq: id.nums[0]}
 	copy(rec.ID[:], r.Raw(len(rec.ID)))
 	rec.At = r.Int()
-	rec.Actor, rec.Action, rec.Reason, rec.RequestID = r.String(text), r.String(text), r.String(text), r.String(text)
+	rec.Actor = r.String(text)
+	rec.Action = r.String(text)
+	rec.Reason = r.String(text)
+	rec.RequestID = r.String(text)
 	for range r.Count(1) {
 		rec.Targets = append(rec.Targets, r.String(text))
 	}
-	rec.Open, rec.Result, rec.Detail, rec.ClosedAt = r.Bool(), r.String(text), r.String(text), r.Int()
+	rec.Open = r.Bool()
+	rec.Result = r.String(text)
+	rec.Detail = r.String(text)
+	rec.ClosedAt = r.Int()
 	if r.Err() == nil {
 		s.audit.add(rec)
 	}

@@ -55,7 +55,10 @@ func (s *state) applyAuditOutcome(c command.AuditOutcome) command.PlainResult {
 
 func (s *state) closeIntent(r *AuditRecord, result, detail string) {
 	s.audit.bytes -= r.Size()
-	r.Open, r.Result, r.Detail, r.ClosedAt = false, result, detail, s.stamp
+	r.Open = false
+	r.Result = result
+	r.Detail = detail
+	r.ClosedAt = s.stamp
 	s.audit.bytes += r.Size()
 	s.audit.open--
 	s.mark(auditRow(r.Seq))

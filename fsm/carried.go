@@ -25,7 +25,9 @@ type carried struct {
 }
 
 func (c *carried) count(r *carriedRun) {
-	c.bytes, c.events, c.spans = c.bytes+r.bytes, c.events+r.count, c.spans+len(r.spans)
+	c.bytes += r.bytes
+	c.events += r.count
+	c.spans += len(r.spans)
 }
 
 // carriedRun records the original positions of consecutive events and their current location.
@@ -133,7 +135,8 @@ func (s *state) countCarried(c *channel, r *carriedRun) {
 
 // uncountCarried accounts for a run that leaves the channel's list.
 func (s *state) uncountCarried(c *channel, r *carriedRun) {
-	c.carried.bytes, c.carried.events = c.carried.bytes-r.bytes, c.carried.events-r.count
+	c.carried.bytes -= r.bytes
+	c.carried.events -= r.count
 	c.carried.spans -= len(r.spans)
 	s.locations.remove(r)
 	s.mark(r.row)
@@ -274,7 +277,8 @@ func (m *Machine) CarriedTotal() (t CarriedTotal) {
 	defer m.mu.RUnlock()
 	t.Spans = uint64(m.mu.locations.spans)
 	for _, c := range m.mu.order {
-		t.Bytes, t.Events = t.Bytes+c.carried.bytes, t.Events+c.carried.events
+		t.Bytes += c.carried.bytes
+		t.Events += c.carried.events
 	}
 	return t
 }

@@ -77,7 +77,8 @@ func (c *channel) byIndex() []*emitter {
 }
 
 func (s *state) insertChannel(c *channel) {
-	s.channels[c.index], s.names[c.spec.Name] = c, c
+	s.channels[c.index] = c
+	s.names[c.spec.Name] = c
 	at, _ := slices.BinarySearchFunc(s.order, c.index, func(c *channel, i uint64) int { return cmp.Compare(c.index, i) })
 	s.order = slices.Insert(s.order, at, c)
 }
@@ -116,7 +117,8 @@ func appendChannel(dst []byte, s *state, id rowID) ([]byte, bool) {
 
 func readChannel(s *state, id rowID, r *wire.Reader) {
 	c := newChannel(id.nums[0])
-	c.version, c.canonical = r.Uint(), bytes.Clone(r.Bytes())
+	c.version = r.Uint()
+	c.canonical = bytes.Clone(r.Bytes())
 	var err error
 	if c.spec, err = spec.ParseJSON(c.canonical); err != nil {
 		r.Fail("spec: %v", err)
@@ -146,7 +148,11 @@ func appendTally(dst []byte, c *channel, _ rowID) ([]byte, bool) {
 }
 
 func readTally(_ *state, c *channel, _ rowID, r *wire.Reader) {
-	c.seq, c.duplicates, c.poisoned, c.bytes, c.lastStamp = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Int()
+	c.seq = r.Uint()
+	c.duplicates = r.Uint()
+	c.poisoned = r.Uint()
+	c.bytes = r.Uint()
+	c.lastStamp = r.Int()
 }
 
 // ChannelInfo describes a channel.

@@ -36,7 +36,9 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	}
 	s.lengthenDedup(c, &want)
 	old := c.emitters
-	c.spec, c.canonical, c.version = want, bytes.Clone(p.Spec), c.version+1
+	c.spec = want
+	c.canonical = bytes.Clone(p.Spec)
+	c.version++
 	// Keep the old list until the new one is complete, because new emitters start from the floor it holds.
 	next := make([]*emitter, 0, len(want.Emitters))
 	for i := range want.Emitters {
@@ -73,7 +75,9 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 	var res command.ChannelResult
 	var version uint64
 	if c != nil {
-		res.Index, res.Version, version = c.index, c.version, c.version
+		res.Index = c.index
+		res.Version = c.version
+		version = c.version
 	}
 	switch {
 	case p.IfVersion == command.IfAbsent && c != nil:
@@ -130,7 +134,8 @@ func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 	s.setSpec(e, want)
 	e.need = s.startPoint(c, want.Start)
 	e.start = e.need.seq - 1
-	e.low, e.cut = e.start, e.start
+	e.low = e.start
+	e.cut = e.start
 	s.mark(e.rowEmitter)
 	s.mark(e.rowProgress)
 	if c.seq > e.start {
@@ -144,10 +149,14 @@ func (s *state) retireEmitter(c *channel, e *emitter) {
 	s.cutOpen(e)
 	row := e.ledger()
 	if e.drained(s) { // only events that it does not want are undecided
-		row.Filtered, row.Pending = row.Filtered+row.Pending, 0
+		row.Filtered += row.Pending
+		row.Pending = 0
 	}
 	row.Discarded += row.Pending + row.Dead + row.Poison
-	row.Pending, row.Dead, row.Poison, row.Removed = 0, 0, 0, true
+	row.Pending = 0
+	row.Dead = 0
+	row.Poison = 0
+	row.Removed = true
 	c.retired = append(c.retired, row)
 	if extra := len(c.retired) - maxRetired; extra > 0 {
 		c.retired = slices.Delete(c.retired, 0, extra)
@@ -165,7 +174,9 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
 	if !d.Discard {
 		if why := blockers(c, func(*emitter) bool { return true }); why != "" {
-			res.Status, res.Changed, res.Message = command.HasDeliveries, false, why
+			res.Status = command.HasDeliveries
+			res.Changed = false
+			res.Message = why
 			return res
 		}
 	}

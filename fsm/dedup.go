@@ -69,7 +69,9 @@ type seen struct {
 func (c *dedupChunk) grow(n int) {
 	c.keys = make([][16]byte, 0, n)
 	c.ids, c.contents = make([]uint64, 0, n), make([]uint64, 0, n)
-	c.index, c.ordinal, c.seq = make([]uint32, 0, n), make([]uint32, 0, n), make([]uint32, 0, n)
+	c.index = make([]uint32, 0, n)
+	c.ordinal = make([]uint32, 0, n)
+	c.seq = make([]uint32, 0, n)
 }
 
 func (c *dedupChunk) at(i int) seen {
@@ -114,8 +116,10 @@ func readDedup(_ *state, ch *channel, id rowID, r *wire.Reader) {
 		var key [16]byte
 		copy(key[:], r.Raw(len(key)))
 		c.keys = append(c.keys, key)
-		c.ids, c.contents = append(c.ids, r.Word()), append(c.contents, r.Word())
-		c.index, c.ordinal = append(c.index, r.Uint32()), append(c.ordinal, r.Uint32())
+		c.ids = append(c.ids, r.Word())
+		c.contents = append(c.contents, r.Word())
+		c.index = append(c.index, r.Uint32())
+		c.ordinal = append(c.ordinal, r.Uint32())
 		c.seq = append(c.seq, r.Uint32())
 	}
 	ch.dedup.chunks = append(ch.dedup.chunks, c)
@@ -145,7 +149,9 @@ func appendGenerations(dst []byte, c *channel, _ rowID) ([]byte, bool) {
 
 func readGenerations(_ *state, ch *channel, _ rowID, r *wire.Reader) {
 	d := &ch.dedup
-	d.firstChunk, d.closed, d.shortened = r.Uint(), r.Bool(), r.Int()
+	d.firstChunk = r.Uint()
+	d.closed = r.Bool()
+	d.shortened = r.Int()
 	chunks := uint64(0)
 	for range r.Count(4) {
 		g := generation{from: r.Int(), to: r.Int(), chunks: r.Uint(), keys: r.Uint()}

@@ -29,7 +29,9 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	chunk.index = append(chunk.index, uint32(p.Index-chunk.baseIndex))
 	chunk.ordinal = append(chunk.ordinal, p.Ordinal)
 	chunk.seq = append(chunk.seq, uint32(seq-chunk.baseSeq))
-	g.to, g.keys, d.keys = s.stamp, g.keys+1, d.keys+1
+	g.to = s.stamp
+	g.keys++
+	d.keys++
 	if len(chunk.keys) == 1 || s.last != chunk.row {
 		s.mark(chunk.row)
 		s.last = chunk.row
@@ -94,7 +96,8 @@ func (s *state) dropGeneration(c *channel) {
 		s.mark(d.chunks[i].row)
 		d.chunks[i] = nil
 	}
-	d.chunks, d.firstChunk = d.chunks[g.chunks:], d.firstChunk+g.chunks
+	d.chunks = d.chunks[g.chunks:]
+	d.firstChunk += g.chunks
 	d.keys -= g.keys
 	if d.generations = d.generations[1:]; len(d.generations) == 0 {
 		d.closed = false

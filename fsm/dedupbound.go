@@ -85,7 +85,8 @@ func (h *dedupHolders) Pop() any {
 	last := len(*h) - 1
 	c := (*h)[last]
 	(*h)[last] = nil
-	*h, c.held.heapIndex = (*h)[:last], 0
+	*h = (*h)[:last]
+	c.held.heapIndex = 0
 	return c
 }
 
@@ -112,7 +113,9 @@ func refusesFull(c *spec.Channel) bool { return c.Dedup.OnFull != spec.OnFullSho
 // countDedup brings the totals up to date after the channel's ids, or its on_full, have changed.
 func (s *state) countDedup(c *channel) {
 	t, old := &s.remembered, c.held
-	c.held.bytes, c.held.spare, c.held.refuse = c.dedup.bytes(), c.dedup.spare(), refusesFull(&c.spec)
+	c.held.bytes = c.dedup.bytes()
+	c.held.spare = c.dedup.spare()
+	c.held.refuse = refusesFull(&c.spec)
 	t.bytes += c.held.bytes - old.bytes
 	if old.refuse {
 		t.refusing -= old.bytes

@@ -90,7 +90,10 @@ func appendEmitter(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 }
 
 func readEmitter(_ *state, e *emitter, _ rowID, r *wire.Reader) {
-	e.owner, e.epoch, e.paused, e.start = r.String(1024), r.Uint(), r.Bool(), r.Uint()
+	e.owner = r.String(1024)
+	e.epoch = r.Uint()
+	e.paused = r.Bool()
+	e.start = r.Uint()
 	if r.Len() > 0 {
 		e.pausedAt = r.Int()
 	}
@@ -115,10 +118,15 @@ func appendProgress(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 }
 
 func readProgress(_ *state, e *emitter, _ rowID, r *wire.Reader) {
-	e.low, e.cut = r.Uint(), r.Uint()
+	e.low = r.Uint()
+	e.cut = r.Uint()
 	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
 	e.need = readPoint(r, point{})
-	e.delivered, e.dead, e.poison, e.discarded, e.lost = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
+	e.delivered = r.Uint()
+	e.dead = r.Uint()
+	e.poison = r.Uint()
+	e.discarded = r.Uint()
+	e.lost = r.Uint()
 	if r.Len() > 0 {
 		e.moved = r.Uint()
 	}

@@ -60,7 +60,8 @@ func decodeHead(b []byte) (h head, err error) {
 	if v := r.Uint(); r.Err() == nil && v != headVersion {
 		return h, &ErrTooNew{Version: v}
 	}
-	h.index, h.term = r.Uint(), r.Uint()
+	h.index = r.Uint()
+	h.term = r.Uint()
 	for range r.Count(33) {
 		t := r.Uint()
 		if t == 0 || t >= uint64(tableEnd) {
@@ -103,7 +104,9 @@ func (l *loader) row(t uint8, key, value []byte) error {
 
 // finish checks the rows against the head and returns the state.
 func (l *loader) finish(h head) (*state, error) {
-	l.s.index, l.s.term, l.s.owners = h.index, h.term, h.index
+	l.s.index = h.index
+	l.s.term = h.term
+	l.s.owners = h.index
 	for t := tableMeta; t < tableEnd; t++ {
 		if l.s.tracker.sums[t] != h.sums[t] {
 			return nil, fmt.Errorf("the rows of table %s do not match their stored hash", t)

@@ -52,7 +52,8 @@ func (m *Machine) Holdings() (each []Holding, all Holding) {
 		if h == (Holding{}) {
 			continue
 		}
-		h.Channel, h.ChannelIndex = c.spec.Name, c.index
+		h.Channel = c.spec.Name
+		h.ChannelIndex = c.index
 		each = append(each, h)
 		all.add(c)
 		all.Needed += h.Needed
@@ -115,7 +116,8 @@ func (m *Machine) OldestLetters(channelIndex uint64, limit int) (all []DeadLette
 			if left == 0 {
 				break
 			}
-			if left--; !l.Claimed && !c.isPending(l.Seq) {
+			left--
+			if !l.Claimed && !c.isPending(l.Seq) {
 				all = append(all, l)
 			}
 		}

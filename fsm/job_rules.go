@@ -39,10 +39,13 @@ func (s *state) planJob(c command.JobStart) (Job, command.PlainResult) {
 			return j, jobRefusal(command.TooMany, "emitter %s is in use by job %s; wait for it or cancel it", x.name, other.Name())
 		}
 	}
-	j.Channel, j.Emitter, j.To = e.ch.spec.Name, e.name, target.name
+	j.Channel = e.ch.spec.Name
+	j.Emitter = e.name
+	j.To = target.name
 	j.BatchEvents, j.BatchBytes = uint64(max(target.spec.Batch.Events, 1)), uint64(target.spec.Batch.Bytes)
 	if j.FromLog {
-		j.Types, j.Filter = e.spec.Types, e.spec.Filter
+		j.Types = e.spec.Types
+		j.Filter = e.spec.Filter
 		j.coverLog(e, s.horizon)
 	} else {
 		j.coverLetters(e)
@@ -61,7 +64,8 @@ func (j *Job) coverLog(e *emitter, horizon uint64) {
 	j.Last = e.low
 	wanted := min(max(from.seq, 1), j.Last+1)
 	j.Next = min(max(wanted, c.seqBelow(horizon)+1), j.Last+1)
-	j.Expired, j.Total = j.Next-wanted, j.Last+1-j.Next
+	j.Expired = j.Next - wanted
+	j.Total = j.Last + 1 - j.Next
 }
 
 func (j *Job) coverLetters(e *emitter) {
@@ -69,8 +73,10 @@ func (j *Job) coverLetters(e *emitter) {
 	for _, d := range e.letters {
 		letter := DeadLetter{State: d.state(), Class: d.class, Status: d.status, Stamp: d.stamp, Fingerprint: d.cause()}
 		for i, l := range d.letters {
-			if letter.Position = l.position; !l.closed && j.SelectsLetter(&letter) {
-				j.Total, j.Last = j.Total+1, d.first+uint64(i)
+			letter.Position = l.position
+			if !l.closed && j.SelectsLetter(&letter) {
+				j.Total++
+				j.Last = d.first + uint64(i)
 			}
 		}
 	}
@@ -92,7 +98,8 @@ func (s *state) startJob(c command.JobStart) command.PlainResult {
 		s.mark(s.jobs[oldest].row())
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
-	j.index, j.Actor = s.create(), s.audit.byID[c.ID].Actor
+	j.index = s.create()
+	j.Actor = s.audit.byID[c.ID].Actor
 	s.jobs = append(s.jobs, &j)
 	s.mark(j.row())
 	if j.Total == 0 {
@@ -181,7 +188,10 @@ func (s *state) resolveLetters(e *emitter, seqs []uint64, as delivery.Kind) {
 // endJob records the job's outcome in the audit trail, in the same entry, so no crash can lose it (P9). The outcome
 // has a record of its own, because a job can run much longer than an intent stays open.
 func (s *state) endJob(j *Job, state command.JobState, detail string) {
-	j.State, j.Detail, j.Ended, j.Blocked = state, detail, s.stamp, nil
+	j.State = state
+	j.Detail = detail
+	j.Ended = s.stamp
+	j.Blocked = nil
 	s.mark(j.row())
 	result := AuditFailure
 	if state == command.JobDone && j.Failed+j.Gone == 0 {

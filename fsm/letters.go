@@ -193,7 +193,9 @@ func (e *emitter) unnamedLetter(d *letterRange, i int) DeadLetter {
 	}
 	l.MaxRetries = e.spec.DeadLetter.MaxRetries
 	if k := e.claims[l.Seq]; k != nil {
-		l.Claimed, l.ClaimedAt, l.ClaimID = true, k.stamp, k.id
+		l.Claimed = true
+		l.ClaimedAt = k.stamp
+		l.ClaimID = k.id
 	}
 	return l
 }
@@ -228,7 +230,8 @@ func (m *Machine) Letters(q LetterQuery) iter.Seq[*DeadLetter] {
 	return func(yield func(*DeadLetter) bool) {
 		var page []DeadLetter
 		q, more := q, true
-		if q.Limit = 2048; q.State == StateParked || q.State == StateRetrying {
+		q.Limit = 2048
+		if q.State == StateParked || q.State == StateRetrying {
 			q.Limit = 65_536 // each page sorts all stuck batches
 		}
 		for more {

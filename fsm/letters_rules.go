@@ -20,7 +20,8 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 		if d == nil || d.first+uint64(len(d.letters)) != seq {
 			next := proto
 			d = &next
-			d.first, d.row = seq, rowKey(tableDead, e.ch.index, e.index, seq)
+			d.first = seq
+			d.row = rowKey(tableDead, e.ch.index, e.index, seq)
 			e.insertLetters(d)
 			s.mark(d.row)
 		}

@@ -140,7 +140,8 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	s.fitDedup()
 	s.index, s.term = index, term
 	if s.moved {
-		s.owners, s.moved = index, false
+		s.owners = index
+		s.moved = false
 	}
 	s.mark(rowKey(tableTerms, s.terms.push(appliedEntry{index, term})))
 	s.weight += entryWeight

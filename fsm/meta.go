@@ -56,7 +56,9 @@ func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 func readMeta(s *state, id rowID, r *wire.Reader) {
 	switch id.row {
 	case rowClock:
-		s.stamp, s.horizon, s.terms.next = r.Int(), r.Uint(), r.Uint()
+		s.stamp = r.Int()
+		s.horizon = r.Uint()
+		s.terms.next = r.Uint()
 	case rowCreated:
 		s.created = r.Uint()
 	case rowFeature:

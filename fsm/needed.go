@@ -176,7 +176,8 @@ func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 	for _, c := range m.mu.order {
 		for _, r := range c.carried.runs {
 			if r.location < index {
-				needed, total = needed+r.bytes, total+r.bytes
+				needed += r.bytes
+				total += r.bytes
 			}
 		}
 		end := c.seqBelow(index)
@@ -194,7 +195,8 @@ func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 			continue
 		}
 		bytes -= min(bytes, size)
-		needed, total = needed+min(most, events)*(bytes/events), total+bytes
+		needed += min(most, events) * (bytes / events)
+		total += bytes
 	}
 	return needed, total
 }
@@ -223,7 +225,8 @@ func (c *carried) within(first, last uint64) (events, bytes uint64) {
 			break
 		}
 		n := min(last, r.last()) - max(first, r.first) + 1
-		events, bytes = events+n, bytes+r.bytes/r.count*n
+		events += n
+		bytes += r.bytes / r.count * n
 	}
 	return events, bytes
 }

@@ -153,7 +153,8 @@ func (m *Machine) OffsetsView(channel string) OffsetsView {
 	if c == nil {
 		return v
 	}
-	v.Version, v.Offsets = OffsetsVersion{c.index, c.offsetEdits}, make([]SourceOffset, 0, len(c.offsets))
+	v.Version = OffsetsVersion{c.index, c.offsetEdits}
+	v.Offsets = make([]SourceOffset, 0, len(c.offsets))
 	for id, o := range c.offsets {
 		v.Offsets = append(v.Offsets, SourceOffset{Source: id.source, Partition: id.partition, Offset: o.value})
 	}

@@ -76,7 +76,8 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 		e.lost += s.resolveRange(e, o, nil)
 	case delivery.Moved:
 		n := s.resolveRange(e, o, nil)
-		e.delivered, e.moved = e.delivered+n, e.moved+n
+		e.delivered += n
+		e.moved += n
 	case delivery.Filtered:
 		s.updateLetters(e, o)
 		e.routing.filtered += s.resolveRange(e, o, nil)

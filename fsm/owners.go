@@ -62,7 +62,8 @@ func (s *state) assign(a command.Assign) command.PlainResult {
 			s.endClaims(e, "the emitter got another owner")
 		}
 		p := o.edit(&s.tracker)
-		p.owner, p.nextOwner = item.Node, ""
+		p.owner = item.Node
+		p.nextOwner = ""
 		p.epoch++
 		s.moved = true
 		return command.OK

@@ -16,7 +16,8 @@ import (
 // setSpec gives an emitter its spec, and keeps the index of queues up to date.
 func (s *state) setSpec(e *emitter, want *spec.Emitter) {
 	s.unlistQueue(e)
-	if e.spec = *want; want.Queue != nil {
+	e.spec = *want
+	if want.Queue != nil {
 		s.queues[want.Queue.Name] = e
 	}
 }

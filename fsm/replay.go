@@ -237,7 +237,8 @@ func appendClaim(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 func readClaim(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	k := &claim{row: id.row}
 	copy(k.id[:], r.Raw(len(k.id)))
-	k.scheduled, k.stamp = r.Bool(), r.Int()
+	k.scheduled = r.Bool()
+	k.stamp = r.Int()
 	e.claims[id.nums[2]] = k
 }
 

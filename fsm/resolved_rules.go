@@ -102,7 +102,8 @@ func (s *state) absorb(e *emitter) {
 			return
 		}
 		if b.full() { // then seq is its first
-			r.count, r.low = r.count-blockBits, r.low+blockBits
+			r.count -= blockBits
+			r.low += blockBits
 			s.mark(b.row)
 			delete(r.blocks, seq/blockBits)
 			continue

@@ -117,10 +117,15 @@ func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 
 func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
 	r := &e.routing
-	r.decided, r.selected, r.filtered, r.drainTo = in.Uint(), in.Uint(), in.Uint(), in.Uint()
+	r.decided = in.Uint()
+	r.selected = in.Uint()
+	r.filtered = in.Uint()
+	r.drainTo = in.Uint()
 	for range in.Count(4) {
 		var o oldSelection
-		o.last, o.Draining, o.Filter = in.Uint(), in.Bool(), string(in.Bytes())
+		o.last = in.Uint()
+		o.Draining = in.Bool()
+		o.Filter = string(in.Bytes())
 		for range in.Count(1) {
 			o.Types = append(o.Types, string(in.Bytes()))
 		}
@@ -180,7 +185,8 @@ func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
 		if from > end || !ok || c.Last > decided {
 			break
 		}
-		all, from = append(all, c), c.Last+1
+		all = append(all, c)
+		from = c.Last + 1
 	}
 	return all
 }

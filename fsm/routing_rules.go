@@ -17,7 +17,8 @@ func (e *emitter) changeSelection(s *state, want spec.Selection) {
 	if !e.routes() {
 		r.selected = e.cut
 	}
-	r.decided, r.drainTo = e.lastDecided(), 0
+	r.decided = e.lastDecided()
+	r.drainTo = 0
 	if e.selectionInUse() {
 		r.old = append(r.old, oldSelection{have, e.ch.seq})
 	}
@@ -90,7 +91,8 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 	r, from := &e.routing, v.First
 	for _, seq := range v.Selected {
 		r.filtered += s.resolveAll(e, from, seq-1)
-		r.selected, from = seq, seq+1
+		r.selected = seq
+		from = seq + 1
 	}
 	r.filtered += s.resolveAll(e, from, v.Last)
 	r.decided = v.Last

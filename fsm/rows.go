@@ -99,7 +99,9 @@ type rowID struct {
 }
 
 func parseRow(row string) (id rowID) {
-	id.row, id.table, id.key = row, table(row[0]), row[1:]
+	id.row = row
+	id.table = table(row[0])
+	id.key = row[1:]
 	for i := range id.nums {
 		if len(id.key) >= 8*(i+1) {
 			id.nums[i] = binary.BigEndian.Uint64([]byte(id.key[8*i : 8*i+8]))

@@ -55,7 +55,8 @@ func (s *state) putSources(c *channel) {
 		if x.active && bytes.Equal(x.canonical, stored.Sources[i]) {
 			continue
 		}
-		x.spec, x.canonical = want, stored.Sources[i]
+		x.spec = want
+		x.canonical = stored.Sources[i]
 		x.revision++
 		if x.gap.Skipping { // the operator has accepted a loss in the system that the old spec names
 			s.setGap(x, Gap{Open: true, FoundAt: x.gap.FoundAt, Text: x.gap.Text})
@@ -69,7 +70,9 @@ func (s *state) putSources(c *channel) {
 
 // beginSource gives a new source its first progress.
 func (s *state) beginSource(x *source, c *channel) {
-	x.channelIndex, x.active, x.removedAt = c.index, true, 0
+	x.channelIndex = c.index
+	x.active = true
+	x.removedAt = 0
 	x.progress = SourceProgress{LastRequest: x.revision} // no request of a removed namesake follows this one
 	for partition, text := range x.spec.StartOffsets {
 		if o, err := event.ParseSourceOffset(text); err == nil { // the proposer has validated it
@@ -91,7 +94,8 @@ func (s *state) removeSources(c *channel, stays func(name string) bool) {
 			delete(c.offsets, id)
 			c.offsetEdits++
 		}
-		x.active, x.removedAt = false, s.stamp
+		x.active = false
+		x.removedAt = s.stamp
 		s.changeGap(x, Gap{})
 		if x.paused {
 			s.dropSource(x)

@@ -104,7 +104,8 @@ func (m *Machine) Parked(ref delivery.EmitterRef) (batches, events uint64) {
 			continue
 		}
 		if b, ok := e.batches.find(first); ok {
-			batches, events = batches+1, events+uint64(e.pendingIn(b))
+			batches++
+			events += uint64(e.pendingIn(b))
 		}
 	}
 	return batches, events

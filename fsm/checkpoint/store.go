@@ -188,7 +188,8 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 	}
 	err = errors.Join(s.cfg.FS.Rename(next, s.path), s.cfg.FS.SyncDir(filepath.Dir(s.path)))
 	if err == nil {
-		s.mu.file, s.mu.pathCheck = f, vfs.PathCheck{}
+		s.mu.file = f
+		s.mu.pathCheck = vfs.PathCheck{}
 	}
 	s.mu.Unlock()
 	if err != nil {

@@ -45,7 +45,9 @@ func ReadSpans(r *wire.Reader) []Span {
 			r.Fail("span of %d events at %s", x.Count, x.Position)
 			return nil
 		}
-		last, next, stamp = x.Index, uint64(x.Ordinal)+uint64(x.Count), x.Stamp
+		last = x.Index
+		next = uint64(x.Ordinal) + uint64(x.Count)
+		stamp = x.Stamp
 		spans = append(spans, x)
 	}
 	if len(spans) == 0 {

@@ -131,7 +131,10 @@ func (c AuditIntent) Append(dst []byte) []byte {
 func decodeAuditIntent(r *wire.Reader) Command {
 	var c AuditIntent
 	copy(c.ID[:], r.Raw(len(c.ID)))
-	c.Actor, c.Action, c.Reason, c.RequestID = r.String(maxText), r.String(maxText), r.String(maxText), r.String(maxText)
+	c.Actor = r.String(maxText)
+	c.Action = r.String(maxText)
+	c.Reason = r.String(maxText)
+	c.RequestID = r.String(maxText)
 	for range r.Count(1) {
 		c.Targets = append(c.Targets, r.String(maxText))
 	}
@@ -147,7 +150,8 @@ func (c AuditOutcome) Append(dst []byte) []byte {
 func decodeAuditOutcome(r *wire.Reader) Command {
 	var c AuditOutcome
 	copy(c.ID[:], r.Raw(len(c.ID)))
-	c.Result, c.Detail = r.String(maxText), r.String(maxText)
+	c.Result = r.String(maxText)
+	c.Detail = r.String(maxText)
 	return c
 }
 

@@ -142,8 +142,14 @@ func ReadJobStart(r *wire.Reader) JobStart {
 	if flags > jobForce|jobIgnoreFilter|jobGroup {
 		r.Fail("job flags %d", flags)
 	}
-	c.Force, c.IgnoreFilter, c.NewIDs = flags&jobForce != 0, flags&jobIgnoreFilter != 0, r.Bool()
-	c.Type, c.Error, c.Since, c.FromIndex, c.Interval = r.String(maxText), r.String(maxName), r.Int(), r.Uint(), r.Int()
+	c.Force = flags&jobForce != 0
+	c.IgnoreFilter = flags&jobIgnoreFilter != 0
+	c.NewIDs = r.Bool()
+	c.Type = r.String(maxText)
+	c.Error = r.String(maxName)
+	c.Since = r.Int()
+	c.FromIndex = r.Uint()
+	c.Interval = r.Int()
 	if flags&jobGroup != 0 {
 		if c.Group = (Group{Until: r.Int(), Fingerprint: delivery.Fingerprint(r.Uint32()), OnlyPoison: r.Bool()}); c.Group == (Group{}) {
 			r.Fail("empty group")

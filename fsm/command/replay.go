@@ -54,7 +54,9 @@ func (c ReplayClaim) Append(dst []byte) []byte {
 func decodeReplayClaim(r *wire.Reader) Command {
 	c := ReplayClaim{EmitterRef: readEmitterRef(r), Epoch: r.Uint(), Node: r.String(maxName)}
 	copy(c.ID[:], r.Raw(len(c.ID)))
-	c.Scheduled, c.Force, c.Seqs = r.Bool(), r.Bool(), readSeqs(r)
+	c.Scheduled = r.Bool()
+	c.Force = r.Bool()
+	c.Seqs = readSeqs(r)
 	return c
 }
 

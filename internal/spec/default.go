@@ -97,7 +97,9 @@ func presetEmitter(kind string) Emitter {
 		DeadLetter: DeadLetter{MaxRetries: defaultMaxRetries}, complete: true,
 	}
 	if k.attempts > 0 {
-		e.Retry.TTL, e.Retry.MaxAttempts, e.DeadLetter = 0, k.attempts, DeadLetter{}
+		e.Retry.TTL = 0
+		e.Retry.MaxAttempts = k.attempts
+		e.DeadLetter = DeadLetter{}
 	}
 	e.presetKind(kind)
 	return e
@@ -134,7 +136,9 @@ func (c *Channel) normalize() {
 	if c.Order == OrderKey {
 		orElse(&c.OnMissingKey, MissingKeyReject)
 	}
-	c.Types, c.IDFrom, c.KeyFrom = orNil(c.Types), orNil(c.IDFrom), orNil(c.KeyFrom)
+	c.Types = orNil(c.Types)
+	c.IDFrom = orNil(c.IDFrom)
+	c.KeyFrom = orNil(c.KeyFrom)
 	c.normalizeSources()
 	if len(c.Schemas) == 0 {
 		c.Schemas = nil

@@ -84,7 +84,9 @@ func withKeptQuery(address, stored string) string {
 		return strings.Split(query, "&")
 	}
 	base, _, hasQuery := strings.Cut(address, "?")
-	params, shown, values := split(address), split(redactQuery(stored)), split(stored)
+	params := split(address)
+	shown := split(redactQuery(stored))
+	values := split(stored)
 	if !hasQuery || len(params) != len(shown) {
 		return address
 	}

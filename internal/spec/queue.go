@@ -69,7 +69,9 @@ func (c *Channel) HasQueue() bool {
 // NewQueue returns an emitter of the kind queue with its defaults. ApplyDefaults leaves later zeros alone.
 func NewQueue(emitter, queue string) Emitter {
 	e := presetEmitter(KindQueue)
-	e.Name, e.Kind, e.Queue.Name = emitter, KindQueue, queue
+	e.Name = emitter
+	e.Kind = KindQueue
+	e.Queue.Name = queue
 	return e
 }
 
