@@ -3,7 +3,6 @@ package penstock_test
 import (
 	"go/ast"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -141,16 +140,11 @@ func defined(t *testing.T, document, pattern string) map[string]bool {
 var (
 	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
 	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
-	caseNumber = regexp.MustCompile(`\b(?:(?:[BFHQRSX]|Sec)\d\d|[KL]\d{1,2})\b`)
-	// caseTest is a test named after its case, or after several.
-	caseTest = regexp.MustCompile(`^Test((?:(?:[BFHQRSX]|Sec)\d\d|[KL]\d{1,2})+)[A-Z]`)
 )
 
-func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
+func TestCitedSectionsAndRulesCanBeLookedUp(t *testing.T) {
 	sections := defined(t, "docs/internals/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
 	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
-	cases := defined(t, "docs/internals/cases.md", `(?m)^\| ([A-Z][a-z]*\d+) \|`)
-	maps.Copy(cases, defined(t, "docs/internals/earlier-contracts.md", `(?m)^\| ([A-Z]\d+) \|`))
 	look := func(where, text string) {
 		for _, m := range section.FindAllStringSubmatch(text, -1) {
 			for _, n := range strings.Split(m[1], ", ") {
@@ -160,20 +154,10 @@ func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
 		for _, n := range ruleNumber.FindAllString(text, -1) {
 			require.True(t, rules[n], "%s cites %s: docs/internals/design.md has no such promise or invariant", where, n)
 		}
-		for _, n := range caseNumber.FindAllString(text, -1) {
-			require.True(t, cases[n], "%s cites %s: neither docs/internals/cases.md nor earlier-contracts.md has it", where, n)
-		}
 	}
 	for _, s := range sources(t) {
 		for _, c := range s.file.Comments {
 			look(s.set.Position(c.Pos()).String(), c.Text())
-		}
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && s.test {
-				if m := caseTest.FindStringSubmatch(f.Name.Name); m != nil {
-					look(s.path, regexp.MustCompile(`[A-Z][a-z]*\d+`).ReplaceAllString(m[1], "$0 "))
-				}
-			}
 		}
 	}
 	designs, err := filepath.Glob("*/DESIGN.md")
@@ -182,6 +166,25 @@ func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
 		text, err := os.ReadFile(d)
 		require.NoError(t, err)
 		look(d, string(text))
+	}
+}
+
+// A reader cannot find the tests of a subject by a number. docs/internals/cases.md maps the numbers to the tests.
+func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
+	const number = `(?:(?:[BFHQRSUVX]|Sec)\d\d|Hole\d+|[KL]\d{1,2})`
+	inComment := regexp.MustCompile(`\b` + number + `\b`)
+	inName := regexp.MustCompile(`^(?:Test|Fuzz)` + number)
+	for _, s := range sources(t) {
+		for _, c := range s.file.Comments {
+			if found := inComment.FindString(c.Text()); found != "" {
+				t.Errorf("%s cites %s: say what the case is about", s.set.Position(c.Pos()), found)
+			}
+		}
+		for _, d := range s.file.Decls {
+			if f, ok := d.(*ast.FuncDecl); ok && inName.MatchString(f.Name.Name) {
+				t.Errorf("%s: begin the name of %s with its subject", s.path, f.Name.Name)
+			}
+		}
 	}
 }
 

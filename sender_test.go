@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A second caller would bypass the lease check, the throttle, the chaos points and the metrics (F15).
+// A second caller would bypass the lease check, the throttle, the chaos points and the metrics.
 func TestOnlyTheTargetCallsASink(t *testing.T) {
 	var callers []string
 	for _, s := range sources(t) {

@@ -70,7 +70,7 @@ func TestNodesWithDifferentSeedsFormNoCluster(t *testing.T) {
 	})
 }
 
-// F11: the nodes used to wait for each other for ever, each reporting "given other seeds".
+// The nodes used to wait for each other for ever, each reporting "given other seeds".
 func TestSeedsInAnotherSpellingAreTheSame(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestSeedsInAnotherSpellingAreTheSame(t *testing.T) {
 	})
 }
 
-func TestSpellingsOfOneAddress(t *testing.T) { // F11
+func TestSpellingsOfOneAddress(t *testing.T) {
 	for canonical, others := range map[string][]string{
 		"[2001:db8::1]:7072": {"[2001:DB8:0:0:0:0:0:1]:7072", "[2001:0db8::0001]:07072"},
 		"127.0.0.1:7072":     {"[::ffff:127.0.0.1]:7072"},
@@ -154,8 +154,8 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 	})
 }
 
-// B39: a node that lost its disk and came back under its id.
-func TestB39WipedNodeIsRefusedWithTheRemedy(t *testing.T) {
+// A node that lost its disk and came back under its id.
+func TestWipedNodeIsRefusedWithTheRemedy(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -265,9 +265,9 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 	})
 }
 
-// S05: a second process on the directory is refused. A leftover lock file does not block a start, regardless of its
+// A second process on the directory is refused. A leftover lock file does not block a start, regardless of its
 // content.
-func TestS05SecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
+func TestSecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "n1")
@@ -287,8 +287,8 @@ func TestS05SecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
 	})
 }
 
-// B45: after a power cut, any two nodes elect a leader and the third joins. The term stays low.
-func TestB45RestartInEveryOrder(t *testing.T) {
+// After a power cut, any two nodes elect a leader and the third joins. The term stays low.
+func TestNodesElectALeaderAfterARestartInAnyOrder(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -66,9 +66,9 @@ func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
 	})
 }
 
-// B41: a node that returns with its id and a new address is accepted at once, no matter how it stopped. A second live
+// A node that returns with its id and a new address is accepted at once, no matter how it stopped. A second live
 // node with the same id is refused, and the first is not disturbed.
-func TestB41NodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
+func TestNodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)

@@ -154,9 +154,9 @@ func (n *testNode) isolate(cut bool, nodes ...*testNode) {
 	}
 }
 
-// S15: an isolated node returns without changing the leader or the term. No write takes half a second longer than the
+// An isolated node returns without changing the leader or the term. No write takes half a second longer than the
 // slowest one during the isolation.
-func TestS15ReturningNodeDoesNotUnseatTheLeader(t *testing.T) {
+func TestReturningNodeDoesNotUnseatTheLeader(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -187,9 +187,9 @@ func slowestOf(t *testing.T, n *testNode, name string, times int) (slowest time.
 	return slowest
 }
 
-// B43: clients write to every node during forced leader changes. Acknowledged writes are present, and writes reported
+// Clients write to every node during forced leader changes. Acknowledged writes are present, and writes reported
 // as not committed are absent. Every other outcome is reported as unknown.
-func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
+func TestOutcomesHoldThroughLeaderChanges(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)

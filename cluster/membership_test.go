@@ -151,7 +151,7 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 }
 
 // Reports from before the old leader stalled say nothing about the nodes now. Their first report to a new leader may
-// take a second, and the leader used to refuse every handover until then. B43 found this on a busy machine.
+// take a second, and the leader used to refuse every handover until then.
 func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// F04: a request for a change that is already in effect gets the same answer as the change, from any node. Nothing is
+// A request for a change that is already in effect gets the same answer as the change, from any node. Nothing is
 // written.
-func TestF04RepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
+func TestRepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)

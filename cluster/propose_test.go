@@ -13,7 +13,7 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// F02: a follower of a later version forwards a command that the leader cannot apply. The leader used to commit it
+// A follower of a later version forwards a command that the leader cannot apply. The leader used to commit it
 // unread, which stopped every node for good.
 func TestLeaderNeverAppendsACommandThatItCannotApply(t *testing.T) {
 	t.Parallel()

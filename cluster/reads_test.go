@@ -17,8 +17,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// F04: a linearizable read appends nothing to the log, on any node.
-func TestF04ReadsAppendNothing(t *testing.T) {
+// A linearizable read appends nothing to the log, on any node.
+func TestReadsAppendNothing(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		for _, size := range []int{1, 3} {
@@ -48,9 +48,9 @@ func TestF04ReadsAppendNothing(t *testing.T) {
 	})
 }
 
-// F04: a follower's answer from before the read proves nothing about the present. A round counts only requests that
+// A follower's answer from before the read proves nothing about the present. A round counts only requests that
 // were sent after it began.
-func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
+func TestARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
@@ -66,9 +66,9 @@ func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	})
 }
 
-// F04: a read that arrives during a round waits for the next one. The running round noted its commit index before the
+// A read that arrives during a round waits for the next one. The running round noted its commit index before the
 // read, so it may miss a write that was acknowledged in between.
-func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
+func TestAReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
@@ -117,8 +117,8 @@ func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	})
 }
 
-// F04: a node that has moved to another term, perhaps by its own vote, does not count for a majority of the old term.
-func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
+// A node that has moved to another term, perhaps by its own vote, does not count for a majority of the old term.
+func TestANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
@@ -131,8 +131,8 @@ func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	})
 }
 
-// F04: a nonvoter may still answer a leader that the voters have replaced.
-func TestF04ANonvoterDoesNotConfirmALeader(t *testing.T) {
+// A nonvoter may still answer a leader that the voters have replaced.
+func TestANonvoterDoesNotConfirmALeader(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
@@ -146,9 +146,9 @@ func TestF04ANonvoterDoesNotConfirmALeader(t *testing.T) {
 	})
 }
 
-// F04: a leader with a hanging disk still believes that it leads, while a new leader commits more. It must not answer
+// A leader with a hanging disk still believes that it leads, while a new leader commits more. It must not answer
 // reads from its old state.
-func TestF04DeposedLeaderAnswersNoRead(t *testing.T) {
+func TestDeposedLeaderAnswersNoRead(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -192,10 +192,10 @@ func (n *testNode) hangDisk() (resume func()) {
 	})
 }
 
-// F04: reads and writes on every node are linearizable while leaders are cut off, hang and hand over. The log orders
+// Reads and writes on every node are linearizable while leaders are cut off, hang and hand over. The log orders
 // all operations: a write is at its index, and a read follows the last command that it saw. So it is enough to check
 // that this order agrees with real time.
-func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
+func TestReadsAreLinearizableUnderFaults(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -274,8 +274,8 @@ func Raise(to *atomic.Int64, v int64) {
 	}
 }
 
-// F10: without a majority, a read is refused as quickly as a proposal, even if its caller would wait longer.
-func TestF10AReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
+// Without a majority, a read is refused as quickly as a proposal, even if its caller would wait longer.
+func TestAReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -297,7 +297,7 @@ func TestF10AReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
 	})
 }
 
-func TestSec05AFollowerAsksForOneReadIndexAtATime(t *testing.T) {
+func TestAFollowerAsksForOneReadIndexAtATime(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -51,7 +51,7 @@ func awaitRaft(t *testing.T, n *testNode) {
 	eventually(t, 30*time.Second, func() bool { return n.c.view.instance() != nil }, "Raft does not start on %s", n.id)
 }
 
-func TestSec04ARemovedNodeIsRefused(t *testing.T) {
+func TestARemovedNodeIsRefused(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestSec04ARemovedNodeIsRefused(t *testing.T) {
 }
 
 // A member asks every node that it has ever known for a hello.
-func TestSec04ARemovedNodesHelloStopsNobody(t *testing.T) {
+func TestARemovedNodesHelloStopsNobody(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -118,7 +118,7 @@ func TestSec04ARemovedNodesHelloStopsNobody(t *testing.T) {
 	})
 }
 
-func TestSec04ANodeThatNeverSawTheMemberKnowsItFromTheState(t *testing.T) {
+func TestANodeThatNeverSawTheMemberKnowsItFromTheState(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestNodes(t, 1)[0]
@@ -135,7 +135,7 @@ func TestSec04ANodeThatNeverSawTheMemberKnowsItFromTheState(t *testing.T) {
 	})
 }
 
-func TestSec04AFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) {
+func TestAFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -23,7 +23,7 @@ func wallsOff(nodes []*testNode) []atomic.Int64 {
 	return off
 }
 
-// F01: the cluster's time advances by the elapsed time, under any wall clocks and any leader. Each of these steps made
+// The cluster's time advances by the elapsed time, under any wall clocks and any leader. Each of these steps made
 // the old clock jump by the difference between the wall clocks.
 func TestTheClustersTimeFollowsNoWallClock(t *testing.T) {
 	t.Parallel()

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// F11: this used to stop the node, which cost the cluster a vote.
+// This used to stop the node, which cost the cluster a vote.
 func TestVolumeWithATruncatedIdentityFailsAndRecovers(t *testing.T) {
 	for name, content := range map[string]string{"empty": "", "cut": `{"format":1,"no`, "zeros": "\x00\x00\x00\x00"} {
 		t.Run(name, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestVolumeWithATruncatedIdentityFailsAndRecovers(t *testing.T) {
 	}
 }
 
-// F11: a directory with the name of the next file used to keep the volume closed, or its active file from being sealed.
+// A directory with the name of the next file used to keep the volume closed, or its active file from being sealed.
 func TestDirectoryWithTheNameOfAVolumeFileIsSetAside(t *testing.T) {
 	for _, name := range []string{sealedName(1), sealedName(2), activeName + tmpSuffix, quarantineName} {
 		t.Run(name, func(t *testing.T) {

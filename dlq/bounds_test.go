@@ -99,9 +99,9 @@ func TestDropOldestReportsEachRecordBeforeDroppingIt(t *testing.T) {
 	require.Error(t, err)
 }
 
-// B21: a full volume accepts records again within one append after an operator removes a file or replays records. An
+// A full volume accepts records again within one append after an operator removes a file or replays records. An
 // idle volume drops records that are too old. A restart changes none of this, and the byte gauge agrees with du.
-func TestB21VolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
+func TestVolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "dlq")
 	c := &clock{at}
 	var dropped int

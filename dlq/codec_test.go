@@ -51,8 +51,8 @@ func TestFixtureOfVersion1DecodesForEver(t *testing.T) {
 	}
 }
 
-// The record has the fields of the contract (L14, K7).
-func TestL17DeadLetterWithoutReasonAndAuditData(t *testing.T) {
+// The record has the fields of the contract.
+func TestADeadLetterHasItsReasonAndAuditData(t *testing.T) {
 	var m map[string]any
 	require.NoError(t, json.Unmarshal([]byte(lineOf(t, record(1))), &m))
 	for _, field := range []string{
@@ -69,7 +69,7 @@ func TestL17DeadLetterWithoutReasonAndAuditData(t *testing.T) {
 	require.NotContains(t, m, "deadLetteredAt")
 }
 
-func TestDataComesBackByteForByte(t *testing.T) { // B03
+func TestDataComesBackByteForByte(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := record(1)
 		r.Event.DataKind = event.DataKind(rapid.IntRange(0, 3).Draw(t, "kind"))

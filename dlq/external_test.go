@@ -19,7 +19,7 @@ func onDisk(t *testing.T) *Volume {
 	return v
 }
 
-func TestF06AMovedVolumeIsCreatedAgain(t *testing.T) {
+func TestAMovedVolumeIsCreatedAgain(t *testing.T) {
 	for name, first := range map[string]func(*Volume) error{
 		"append":   func(*Volume) error { return nil },
 		"probe":    (*Volume).Probe,
@@ -36,14 +36,14 @@ func TestF06AMovedVolumeIsCreatedAgain(t *testing.T) {
 	}
 }
 
-func TestF07AReplacedActiveFileIsNoticed(t *testing.T) {
+func TestAReplacedActiveFileIsNoticed(t *testing.T) {
 	v := onDisk(t)
 	require.NoError(t, vfs.WriteFileAtomic(vfs.OS, v.path(activeName), []byte(lineOf(t, record(1))), fileMode))
 	require.NoError(t, v.Append(t.Context(), records(2, 2)))
 	require.Equal(t, []string{"1", "2"}, ids(all(t, v)))
 }
 
-func TestF07AnActiveFileThatGrewIsNotOverwritten(t *testing.T) {
+func TestAnActiveFileThatGrewIsNotOverwritten(t *testing.T) {
 	v := onDisk(t)
 	require.NoError(t, os.WriteFile(v.path(activeName), []byte(lineOf(t, record(1))+lineOf(t, record(2))), fileMode))
 	require.NoError(t, v.Append(t.Context(), records(3, 3)))

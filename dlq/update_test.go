@@ -37,7 +37,7 @@ func failedReplay(id string, count int) Change {
 	return Change{ID: id, RedeliveryCount: count, Attempt: &delivery.Attempt{At: at.Add(time.Hour), Class: delivery.ClassTransient, Status: 502, Reason: "again"}}
 }
 
-func TestAFailedReplayIsWrittenIntoTheRecordAndTheOthersStayByteForByte(t *testing.T) { // K16, K17
+func TestAFailedReplayIsWrittenIntoTheRecordAndTheOthersStayByteForByte(t *testing.T) {
 	fsys := memfs.New()
 	v := open(t, fsys, func(c *Config) { c.SegmentBytes = 3000 })
 	require.NoError(t, v.Append(t.Context(), records(1, 2)))

@@ -54,7 +54,7 @@ func TestFilesAreSealedBySize(t *testing.T) {
 	require.Equal(t, record(1).At, st.OldestDead)
 }
 
-func TestVolumeHasOneOwnerProcess(t *testing.T) { // S05
+func TestVolumeHasOneOwnerProcess(t *testing.T) {
 	real := t.TempDir()
 	v, err := Open(real, Config{NodeID: "n1"})
 	require.NoError(t, err)
@@ -131,7 +131,7 @@ func TestNewerRecordsAreNeitherReadNorQuarantined(t *testing.T) {
 	require.Equal(t, newerLine(t), read(t, fsys, activeName))
 }
 
-func TestB01LinesHaveNoSmallLimit(t *testing.T) {
+func TestLinesHaveNoSmallLimit(t *testing.T) {
 	for _, size := range []int{65_535, 65_536, 1 << 20, 3 << 20} {
 		fsys := memfs.New()
 		v := open(t, fsys)
@@ -154,7 +154,7 @@ func TestGarbageWithoutNewlinesIsQuarantinedWithBoundedMemory(t *testing.T) {
 	require.Equal(t, garbage+"\n"+garbage+"\n", read(t, fsys, quarantineName))
 }
 
-func TestB21FullVolumeRefusesRecordsUntilThereIsRoom(t *testing.T) {
+func TestFullVolumeRefusesRecordsUntilThereIsRoom(t *testing.T) {
 	for name, bound := range map[string]func(*Config){
 		"bytes": func(c *Config) { c.MaxBytes, c.SegmentBytes = 4500, 1 },
 		"files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 3, 1 },
@@ -245,7 +245,7 @@ func TestFailedWritesAreMendedAndAckedRecordsStay(t *testing.T) {
 	}
 }
 
-func TestI8EveryAckedRecordSurvivesACrashAtEveryStep(t *testing.T) {
+func TestEveryAckedRecordSurvivesACrashAtEveryStep(t *testing.T) {
 	base := memfs.New()
 	acked := 0
 	type crash struct {

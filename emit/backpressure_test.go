@@ -258,7 +258,7 @@ func TestRateSpacesTheRequests(t *testing.T) {
 	})
 }
 
-func TestR10RetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
+func TestRetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {
 			w, cfg := newHarness(t), defaultWebhook(order)
@@ -277,7 +277,7 @@ func TestR10RetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
 	}
 }
 
-func TestR10AScheduledReplayWaitsForAHeldKey(t *testing.T) {
+func TestAScheduledReplayWaitsForAHeldKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newMemoryLetters(8) // letters 4 and 8 have the key 1
 		w.control = NewControl()

@@ -16,9 +16,8 @@ import (
 	"penstock/internal/testkit/destination"
 )
 
-// Each test here is named after a violation of the messaging discipline. Three more are tested
-// elsewhere: dedup per producer in fsm, a dead letter without reason and audit data in dlq, and a queue without a depth
-// alert in test/rules.
+// Each test here rules out one common mistake in message delivery. Three more are tested elsewhere: dedup per producer in
+// fsm, a dead letter without reason and audit data in dlq, and a queue without a depth alert in test/rules.
 
 func channel(change func(*spec.Channel)) error {
 	c := spec.Channel{
@@ -30,7 +29,7 @@ func channel(change func(*spec.Channel)) error {
 	return c.Validate()
 }
 
-func TestL17UnstatedSemantic(t *testing.T) {
+func TestAChannelMustStateItsSemantics(t *testing.T) {
 	require.NoError(t, channel(func(*spec.Channel) {}))
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Semantics = "" }), "semantics")
 	cfg := config()
@@ -38,7 +37,7 @@ func TestL17UnstatedSemantic(t *testing.T) {
 	require.ErrorContains(t, cfg.validate(), "semantics")
 }
 
-func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
+func TestAtLeastOnceNeedsAnIdempotentConsumer(t *testing.T) {
 	none := func(c *spec.Channel) { c.Emitters[0].IdempotentBy = "none" }
 	require.NoError(t, channel(none), "at-least-once declares that it may send duplicates")
 	require.Error(t, channel(func(c *spec.Channel) { none(c); c.Semantics = spec.ExactlyOnce }), "exactly-once does not pretend")
@@ -63,7 +62,7 @@ func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
 	}
 }
 
-func TestL17DedupWithoutTTL(t *testing.T) {
+func TestDedupAlwaysHasAWindow(t *testing.T) {
 	exactly := func(window time.Duration) error {
 		return channel(func(c *spec.Channel) {
 			c.Semantics, c.Dedup.Window, c.Dedup.OnFull = spec.ExactlyOnce, spec.Duration(window), "reject"
@@ -74,21 +73,21 @@ func TestL17DedupWithoutTTL(t *testing.T) {
 	require.Error(t, exactly(100*365*24*time.Hour), "a window without an end is none")
 }
 
-func TestL17RetryWithoutBackoff(t *testing.T) {
+func TestRetriesAlwaysBackOff(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Emitters[0].Retry.Backoff.Min = 0 }), "backoff.min")
 	cfg := config()
 	cfg.Emitter.Retry.Backoff.Min = 0
 	require.ErrorContains(t, cfg.validate(), "backoff.min")
 }
 
-func TestL17UnboundedBudget(t *testing.T) {
+func TestARetryBudgetIsNeverUnbounded(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Emitters[0].Retry.TTL, c.Emitters[0].Retry.MaxAttempts = 0, 0 }), "forever")
 	cfg := config()
 	cfg.Emitter.Retry.TTL, cfg.Emitter.Retry.MaxAttempts = 0, 0
 	require.ErrorContains(t, cfg.validate(), "cannot both be unlimited")
 }
 
-func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
+func TestPoisonIsKeptAndNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newMemoryLetters(1)
 		w.add(2)
@@ -110,7 +109,7 @@ func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 	})
 }
 
-func TestL17NonTransactionalMarkAroundANonIdempotentProcess(t *testing.T) {
+func TestAMarkOutsideTheTransactionDoesNotPreventDuplicates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The order is process, mark, ack. An event is marked done only after the destination took it. A crash in
 		// between causes a duplicate under the same id.
@@ -132,7 +131,7 @@ func TestL17NonTransactionalMarkAroundANonIdempotentProcess(t *testing.T) {
 	})
 }
 
-func TestL17OrderAssumedWhereTheChannelGivesNone(t *testing.T) {
+func TestAChannelWithoutOrderPromisesNone(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Order = "" }), "order")
 	synctest.Test(t, func(t *testing.T) {
 		for order, overtakes := range map[spec.Order]bool{spec.OrderNone: true, spec.OrderKey: false, spec.OrderTotal: false} {

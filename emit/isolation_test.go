@@ -16,7 +16,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
+func TestFailingEmitterSlowsNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad, hanging, good := newHarness(t), newHarness(t), newHarness(t)
 		bad.deliver = result(transient())
@@ -212,7 +212,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 	}
 }
 
-func TestS07DeliveryResumesByItselfAfterALongOutage(t *testing.T) {
+func TestDeliveryResumesByItselfAfterALongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "connection refused"})

@@ -50,7 +50,7 @@ func (w *harness) count(kind delivery.Kind) (n int) {
 	return n
 }
 
-func TestX01ABacklogOfSmallBatchesDrainsAtTheSpeedOfFullOnes(t *testing.T) {
+func TestABacklogOfSmallBatchesDrainsAtTheSpeedOfFullOnes(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
 		t.Run(string(order), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestHole14FileEmittersStayOutOfTheNodesDirectories(t *testing.T) {
+func TestFileEmittersStayOutOfTheNodesDirectories(t *testing.T) {
 	data, volume, other := t.TempDir(), t.TempDir(), t.TempDir()
 	require.NoError(t, os.Symlink(data, other+"/data"))
 	require.NoError(t, os.Symlink(volume, data+"/link"))
@@ -26,7 +26,7 @@ func TestHole14FileEmittersStayOutOfTheNodesDirectories(t *testing.T) {
 	}
 }
 
-func TestSec13FileEmittersStayInTheAllowedDirectories(t *testing.T) {
+func TestFileEmittersStayInTheAllowedDirectories(t *testing.T) {
 	data, allowed, other := t.TempDir(), t.TempDir(), t.TempDir()
 	require.NoError(t, os.Symlink(other, allowed+"/link"))
 	open := func(dir string) error {

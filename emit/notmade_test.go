@@ -41,7 +41,7 @@ func TestUnsentRequestDoesNotCountAsAnAttempt(t *testing.T) {
 	}
 }
 
-func TestR06AReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
+func TestAReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newMemoryLetters(1)
 		w.deliver = func(context.Context, *Batch) Result { return sink.NoDescriptor }

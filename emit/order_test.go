@@ -92,7 +92,7 @@ func TestBatchOfSeveralKeysWaitsForAllOfThem(t *testing.T) {
 	})
 }
 
-func TestB13NoInversionUnderRetryInOrderedModes(t *testing.T) {
+func TestNoInversionUnderRetryInOrderedModes(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderTotal, spec.OrderKey} {
 		for _, concurrency := range []int{1, 16} {
 			t.Run(fmt.Sprint(order, concurrency), func(t *testing.T) {

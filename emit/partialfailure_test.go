@@ -145,11 +145,11 @@ func long(short, full time.Duration) time.Duration {
 	return short
 }
 
-func TestF13GoodEventsArriveAtOnceWhileEveryFifthFails(t *testing.T) {
+func TestGoodEventsArriveAtOnceWhileEveryFifthFails(t *testing.T) {
 	checkAll(t, partialFailure{order: spec.OrderNone, share: 0.2, failure: serverError, lasts: 20 * time.Second})
 }
 
-func TestF13FailingEventsDoNotSlowGoodOnes(t *testing.T) {
+func TestFailingEventsDoNotSlowGoodOnes(t *testing.T) {
 	systems.Only(t)
 	for order, keys := range map[spec.Order]uint64{spec.OrderNone: 0, spec.OrderKey: 1000} {
 		c := partialFailure{order: order, keys: keys, failure: serverError, lasts: long(2*time.Minute, 30*time.Minute)}
@@ -166,7 +166,7 @@ func TestF13FailingEventsDoNotSlowGoodOnes(t *testing.T) {
 	}
 }
 
-func TestF13OtherKindsOfFailingEventsDoNotSlowGoodOnes(t *testing.T) {
+func TestOtherKindsOfFailingEventsDoNotSlowGoodOnes(t *testing.T) {
 	systems.Only(t)
 	lasts := long(time.Minute, 30*time.Minute)
 	checkAll(t,
@@ -182,7 +182,7 @@ func TestF13OtherKindsOfFailingEventsDoNotSlowGoodOnes(t *testing.T) {
 }
 
 // After two hours, 144,000 events wait. With 2,000 keys, more of them fail than can spill.
-func TestF13GoodEventsGoOnBehindAnyNumberOfWaitingOnes(t *testing.T) {
+func TestGoodEventsGoOnBehindAnyNumberOfWaitingOnes(t *testing.T) {
 	systems.Only(t)
 	c := partialFailure{order: spec.OrderNone, share: 0.2, failure: serverError, lasts: long(time.Minute, 2*time.Hour)}
 	if c.lasts == time.Minute {
@@ -194,7 +194,7 @@ func TestF13GoodEventsGoOnBehindAnyNumberOfWaitingOnes(t *testing.T) {
 }
 
 // Few new events arrive, so the retries look like an outage.
-func TestF13NewEventsPassWhileRetriesAreOnlyProbed(t *testing.T) {
+func TestNewEventsPassWhileRetriesAreOnlyProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
 		g := w.gateway(responseTime, serverError, func(d Delivery) bool { return d.Seq > 20 })
@@ -215,7 +215,7 @@ func TestF13NewEventsPassWhileRetriesAreOnlyProbed(t *testing.T) {
 	})
 }
 
-func TestF13BurstsOfFailingEventsHideNoOtherEvent(t *testing.T) {
+func TestBurstsOfFailingEventsHideNoOtherEvent(t *testing.T) {
 	for _, c := range []struct{ before, good, after uint64 }{{1000, 100, 0}, {200, 600, 200}, {300, 2400, 300}, {700, 200, 100}} {
 		for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 			synctest.Test(t, func(t *testing.T) {
@@ -231,7 +231,7 @@ func TestF13BurstsOfFailingEventsHideNoOtherEvent(t *testing.T) {
 	}
 }
 
-func TestF13EventsThatAlwaysFailDoNotDelayTheRecoveryFromAnOutage(t *testing.T) {
+func TestEventsThatAlwaysFailDoNotDelayTheRecoveryFromAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const failing, outageFrom, outageTo = 500, 25 * time.Minute, 65 * time.Minute
 		w := newHarness(t)
@@ -252,7 +252,7 @@ func TestF13EventsThatAlwaysFailDoNotDelayTheRecoveryFromAnOutage(t *testing.T) 
 	})
 }
 
-func TestF13AnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T) {
+func TestAnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		g := w.gateway(responseTime, serverError, func(d Delivery) bool {

@@ -226,7 +226,7 @@ func states(all []ReplayStatus) (out []ReplayState) {
 
 var operator = Claim{ID: [16]byte{1}}
 
-func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
+func TestEachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newMemoryLetters(50)
 		g.letters[10].Poison = true
@@ -297,7 +297,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	})
 }
 
-func TestK21ATimeoutIsUnknownAndTheReplayContinues(t *testing.T) {
+func TestATimeoutIsUnknownAndTheReplayContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newMemoryLetters(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {

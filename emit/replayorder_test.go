@@ -65,7 +65,7 @@ func (o *orderedReplay) runFor(d time.Duration) {
 	o.Run(ctx)
 }
 
-func TestR11AManualReplayKeepsTheOrderAndStopsALaneAtAFailure(t *testing.T) {
+func TestAManualReplayKeepsTheOrderAndStopsALaneAtAFailure(t *testing.T) {
 	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 12 }, func(t *testing.T, o *orderedReplay) {
 		all, err := o.Replay(t.Context(), operator, o.ids, false)
 		require.NoError(t, err)
@@ -75,14 +75,14 @@ func TestR11AManualReplayKeepsTheOrderAndStopsALaneAtAFailure(t *testing.T) {
 	})
 }
 
-func TestR11ScheduledReplaysKeepTheOrderAfterAnOutage(t *testing.T) {
+func TestScheduledReplaysKeepTheOrderAfterAnOutage(t *testing.T) {
 	withOrders(t, func(_ uint64, d time.Duration) bool { return d < 3*time.Minute }, func(t *testing.T, o *orderedReplay) {
 		o.runFor(time.Hour)
 		o.requireInOrder(t, 20)
 	})
 }
 
-func TestR11ALetterWithoutRetriesLeftFreesItsLane(t *testing.T) {
+func TestALetterWithoutRetriesLeftFreesItsLane(t *testing.T) {
 	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 1 }, func(t *testing.T, o *orderedReplay) {
 		for range 10 {
 			tell(o.deps.Target, Result{OK: true}) // the destination accepts new events
@@ -92,7 +92,7 @@ func TestR11ALetterWithoutRetriesLeftFreesItsLane(t *testing.T) {
 	})
 }
 
-func TestR11ConcurrentReplaysDoNotOvertakeEachOther(t *testing.T) {
+func TestConcurrentReplaysDoNotOvertakeEachOther(t *testing.T) {
 	withOrders(t, func(uint64, time.Duration) bool { return false }, func(t *testing.T, o *orderedReplay) {
 		var all sync.WaitGroup
 		for i := range byte(2) {
@@ -119,7 +119,7 @@ func scanByKey(t *testing.T, g *memoryLetters, meanwhile func(*storedLetter), se
 	return open
 }
 
-func TestR11AScanDoesNotOvertakeALetterWhoseManualReplayFails(t *testing.T) {
+func TestAScanDoesNotOvertakeALetterWhoseManualReplayFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newMemoryLetters(12)
 		g.letters[0].holder = operator.ID
@@ -127,7 +127,7 @@ func TestR11AScanDoesNotOvertakeALetterWhoseManualReplayFails(t *testing.T) {
 	})
 }
 
-func TestR11AScanDoesNotOvertakeALetterThatDiesBehindIt(t *testing.T) {
+func TestAScanDoesNotOvertakeALetterThatDiesBehindIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const early, late = 2, scanPage + 6 // of one key
 		g := newMemoryLetters(late)

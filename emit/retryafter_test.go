@@ -16,7 +16,7 @@ import (
 
 // Seconds and dates are honoured, and huge values are capped. A past, negative, junk or repeated value falls back to
 // the backoff, never to no wait. The clock of each form starts at midnight on 1 January 2000.
-func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
+func TestEveryFormOfRetryAfterOnTheWire(t *testing.T) {
 	const least, most = 200 * time.Millisecond, 8 * time.Second
 	for name, c := range map[string]struct {
 		header   []string

@@ -248,7 +248,7 @@ func TestPoisonFoundByTheSinkIsNotRetried(t *testing.T) {
 	})
 }
 
-func TestI8OutcomeOfADeadLetterIsProposedAfterItsFsync(t *testing.T) {
+func TestOutcomeOfADeadLetterIsProposedAfterItsFsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})

@@ -23,7 +23,7 @@ func (v smallVolume) Write(ctx context.Context, letters []DeadLetter) error {
 	return v.harness.Write(ctx, letters)
 }
 
-func TestB21ABurstLargerThanTheVolumeIsWrittenInParts(t *testing.T) {
+func TestABurstLargerThanTheVolumeIsWrittenInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 410})

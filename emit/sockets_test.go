@@ -79,7 +79,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 30*time.Second, 5*time.Millisecond, what)
 }
 
-func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
+func TestRefusedEventsEndAndTheOthersArrive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
 			switch id {
@@ -138,7 +138,7 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 }
 
 // The test covers the first minute and one more hour, with the default backoff.
-func TestB15RefusedEventsAreNotSentAgain(t *testing.T) {
+func TestRefusedEventsAreNotSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Batch) Result {
@@ -198,7 +198,7 @@ func TestEveryRetryCarriesTheSameIDs(t *testing.T) { // P6
 	})
 }
 
-func TestB20ClosedPortIsRetriedUntilItOpens(t *testing.T) {
+func TestClosedPortIsRetriedUntilItOpens(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
 	require.NoError(t, err)
 	address := l.Addr().String()
@@ -222,7 +222,7 @@ func TestB20ClosedPortIsRetriedUntilItOpens(t *testing.T) {
 	noError(t, stop)
 }
 
-func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
+func TestRetryAfterDelaysTheNextAttempt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var at []time.Time
@@ -246,7 +246,7 @@ func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
 	})
 }
 
-func TestB56WorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
+func TestWorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		hanging := newReceiver(t, func(_ string, _ http.ResponseWriter, r *http.Request) {
@@ -296,7 +296,7 @@ func TestEveryKindIsBuiltFromItsSpec(t *testing.T) {
 	}
 }
 
-func TestB51SeriesComeFromConfigurationAndGoWithTheEmitter(t *testing.T) {
+func TestSeriesComeFromConfigurationAndGoWithTheEmitter(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m := NewMetrics(reg)
 	w := newHarness(t)

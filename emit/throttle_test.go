@@ -14,7 +14,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
+func TestADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const allowed, outage = 100, 5 * time.Minute
 		events := 5000
@@ -70,7 +70,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 	})
 }
 
-func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
+func TestStepsOfTheClockMoveNoRetry(t *testing.T) {
 	for _, step := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)

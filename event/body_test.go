@@ -53,8 +53,8 @@ func (c *counting) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Case B53: a small body that grows to gigabytes is refused as soon as the limit is passed, without inflating the rest.
-func TestB53CompressionBombStopsAtTheLimit(t *testing.T) {
+// A small body that grows to gigabytes is refused as soon as the limit is passed, without inflating the rest.
+func TestCompressionBombStopsAtTheLimit(t *testing.T) {
 	const grown = 256 << 20
 	bombs := map[string][]byte{}
 	{
@@ -95,7 +95,7 @@ func TestB53CompressionBombStopsAtTheLimit(t *testing.T) {
 	}
 }
 
-func TestB53BadStreamsAre400AndUnknownEncodings415(t *testing.T) {
+func TestBadStreamsAre400AndUnknownEncodings415(t *testing.T) {
 	body := []byte(strings.Repeat(`{"a":1}`+"\n", 1000))
 	for encoding, good := range map[string][]byte{"gzip": gzipped(t, body), "zstd": zstded(t, body)} {
 		flipped := bytes.Clone(good)
@@ -123,7 +123,7 @@ func TestB53BadStreamsAre400AndUnknownEncodings415(t *testing.T) {
 }
 
 // A stream that decompresses to nothing for ever must not be read for ever.
-func TestB53EndlessEmptyStreamsAreBounded(t *testing.T) {
+func TestEndlessEmptyStreamsAreBounded(t *testing.T) {
 	empty := gzipped(t, nil)
 	skippable := append([]byte{0x50, 0x2A, 0x4D, 0x18, 0, 4, 0, 0}, make([]byte, 1024)...)
 	for encoding, unit := range map[string][]byte{"gzip": empty, "zstd": skippable} {
@@ -150,15 +150,15 @@ func (e *endless) Read(p []byte) (int, error) {
 }
 
 // A frame that asks for a window of more than 8 MiB is refused before the window is allocated.
-func TestB53ZstdWindowIsBounded(t *testing.T) {
+func TestZstdWindowIsBounded(t *testing.T) {
 	frame := []byte{0x28, 0xB5, 0x2F, 0xFD, 0x00, 21 << 3, 0x01, 0x00, 0x00} // window 2^31, one empty last block
 	_, err := parse(t, header("Content-Type", "application/json", "Content-Encoding", "zstd"), frame)
 	require.Equal(t, int64(maxWindow), requireRefused(t, err, TooLarge).Limit)
 }
 
-// Case B08: a body over the limit is refused early, by its Content-Length or as soon as it passes the limit. A body
+// A body over the limit is refused early, by its Content-Length or as soon as it passes the limit. A body
 // just under the limit is accepted whole.
-func TestB08BodiesOverTheLimitAreRefusedEarly(t *testing.T) {
+func TestBodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	limits := Limits{EventBytes: 1 << 20, BodyBytes: 2 << 20, Events: 1 << 20}
 	line := []byte(`{"n":1234567890}` + "\n")
 	under := bytes.Repeat(line, (2<<20)/len(line))
@@ -187,9 +187,9 @@ func TestB08BodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	requireRefused(t, err, TooLarge)
 }
 
-// Case B01: only the event size limits a line. A longer line is refused with its position, and the data after a line is
+// Only the event size limits a line. A longer line is refused with its position, and the data after a line is
 // never lost.
-func TestB01LongLinesAreTakenWhole(t *testing.T) {
+func TestLongLinesAreTakenWhole(t *testing.T) {
 	for _, encoding := range []string{"", "gzip", "zstd"} {
 		for _, size := range []int{65_535, 65_536, 65_537, 1 << 20, 1<<20 + 1} {
 			long := `{"pad":"` + strings.Repeat("x", size-len(`{"pad":""}`)) + `"}`

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestQ16ARecordKeepsNoDataAndEmptyDataApart(t *testing.T) {
+func TestARecordKeepsNoDataAndEmptyDataApart(t *testing.T) {
 	for _, c := range []struct {
 		contentType, data string
 		kind              DataKind

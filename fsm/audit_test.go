@@ -32,7 +32,7 @@ func (r *harness) applyIntent(n int) [16]byte {
 	return intentID(n)
 }
 
-func TestI9OutcomeNeedsAnIntentAndTheFirstOneStays(t *testing.T) {
+func TestOutcomeNeedsAnIntentAndTheFirstOneStays(t *testing.T) {
 	r := newHarness(t)
 	require.Equal(t, command.NoSuchIntent, r.plain(command.AuditOutcome{ID: intentID(1), Result: AuditSuccess}))
 	id := r.applyIntent(1)

@@ -10,7 +10,7 @@ import (
 	"penstock/fsm/command"
 )
 
-// F02: the leader calls Check before it appends a command, because a command that is fatal to Apply stops every node
+// The leader calls Check before it appends a command, because a command that is fatal to Apply stops every node
 // permanently.
 func TestCheckRefusesOnlyCommandsThatAreFatalToApply(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
@@ -33,7 +33,7 @@ func TestCheckRefusesOnlyCommandsThatAreFatalToApply(t *testing.T) {
 	})
 }
 
-func TestCheckDetectsANewerFormatInEveryKindOfCommand(t *testing.T) { // F02
+func TestCheckDetectsANewerFormatInEveryKindOfCommand(t *testing.T) {
 	carry := command.Carry{ChannelIndex: 1, First: 1, Spans: []command.Span{{Position: event.Position{Index: 1}, Count: 1}}, Body: []byte{requestFormat}}
 	require.NoError(t, Check(command.Encode(carry)))
 	carry.Body = []byte{requestFormat + 1}

@@ -15,9 +15,9 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// F12: under steady traffic, an id is recognised until the very end of its window, with any bound. With one
+// Under steady traffic, an id is recognised until the very end of its window, with any bound. With one
 // generation too few, the machine would forget it after fifteen sixteenths of the window.
-func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
+func TestAnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
 	for _, bound := range []uint64{DefaultDedupBound, MinDedupBound} {
 		r := newHarness(t)
 		r.bound(bound)

@@ -8,7 +8,7 @@ import (
 // Gap is a place where a source may have missed records. The zero value is no gap.
 //
 // The gap is in the replicated state, because its signs can vanish: a restored server soon grows past the checkpoint,
-// and the next process would then notice nothing (X12).
+// and the next process would then notice nothing.
 //
 //	none --SourceGap--> open --GapDecision with Skip--> skipping --the next batch--> none
 //	                      \----GapDecision without Skip, also while skipping-------> none

@@ -29,7 +29,7 @@ func (r *harness) decide(skip bool) command.Status {
 	return r.plainStatus(command.GapDecision{Source: r.source().Index, Revision: r.source().Revision, Skip: skip})
 }
 
-func TestX12AGapOutlastsANewOwnerAndANewSpec(t *testing.T) {
+func TestAGapOutlastsANewOwnerAndANewSpec(t *testing.T) {
 	r, _ := withGap(t)
 	r.moveSource("n2")
 	changed := withSource(nil)

@@ -95,7 +95,7 @@ func slotsOf(m *Machine) (slots []uint64) {
 	return slots
 }
 
-func TestSec03LettersThatAJobClosesNoLongerCountAgainstTheBound(t *testing.T) {
+func TestLettersThatAJobClosesNoLongerCountAgainstTheBound(t *testing.T) {
 	r, e, start := withJob(t)
 	require.Equal(t, []uint64{3}, slotsOf(r.m))
 	require.Equal(t, command.OK, r.jobStatus(command.JobProgress{

@@ -123,7 +123,7 @@ func (s *state) pause(p command.EmitterPause) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// timePause notes the start of a pause. At its end, it credits the time to the running retry budgets (R24).
+// timePause notes the start of a pause. At its end, it credits the time to the running retry budgets.
 func (s *state) timePause(e *emitter) {
 	switch {
 	case e.paused && e.pausedAt == 0:

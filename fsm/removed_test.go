@@ -8,7 +8,7 @@ import (
 	"penstock/fsm/command"
 )
 
-func TestSec04GoldenSnapshotWithRemovedNodesRestoresForEver(t *testing.T) {
+func TestGoldenSnapshotWithRemovedNodesRestoresForEver(t *testing.T) {
 	removal := command.RemovedNodes{Names: []string{"n4", "prod-2"}}
 	r := newHarness(t)
 	r.apply(removal)

@@ -93,7 +93,7 @@ func TestReplayNeedsTheOwnerOfTheEpochAndAnOpenIntent(t *testing.T) { // P9, I9
 	require.EqualValues(t, 1, r.ledger("c")[0].Dead)
 }
 
-func TestI9AnEpochChangeEndsClaimsAndClosesTheirIntentsAsUnknown(t *testing.T) {
+func TestAnEpochChangeEndsClaimsAndClosesTheirIntentsAsUnknown(t *testing.T) {
 	r := newHarness(t)
 	e := r.buried(3)
 	id, idle := r.applyIntent(1), r.applyIntent(2)
@@ -112,7 +112,7 @@ func TestI9AnEpochChangeEndsClaimsAndClosesTheirIntentsAsUnknown(t *testing.T) {
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
 
-func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
+func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) {
 	r := newHarness(t)
 	e := r.buried(2)
 	limit := e.Spec.DeadLetter.MaxRetries
@@ -143,7 +143,7 @@ func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
 
 // A checkpoint between a claim and its outcome must not lose a count of replays. Otherwise the schedule would exceed
 // max_retries, and a restarted node would differ from the others.
-func TestAFailedReplayIsStillCountedAfterARestart(t *testing.T) { // I4, K16
+func TestAFailedReplayIsStillCountedAfterARestart(t *testing.T) { // I4
 	r := newHarness(t)
 	e := r.buried(2)
 	scheduled := claimOf(e, [16]byte{3}, 1)
@@ -158,7 +158,7 @@ func TestAFailedReplayIsStillCountedAfterARestart(t *testing.T) { // I4, K16
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, restarted))
 }
 
-func TestPoisonIsReplayedByForceAndNeverBySchedule(t *testing.T) { // L12
+func TestPoisonIsReplayedByForceAndNeverBySchedule(t *testing.T) {
 	r := newHarness(t)
 	e := r.buried(1)
 	id := r.applyIntent(1)
@@ -173,7 +173,7 @@ func TestPoisonIsReplayedByForceAndNeverBySchedule(t *testing.T) { // L12
 	require.Equal(t, LedgerRow{Emitter: "f", EmitterIndex: e.EmitterIndex, Accepted: 2, Delivered: 1, Dead: 1}, r.ledger("c")[0])
 }
 
-func TestAtMostOnceIsNeverReplayed(t *testing.T) { // L1
+func TestAtMostOnceIsNeverReplayed(t *testing.T) {
 	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0))
 	c.Semantics = spec.AtMostOnce

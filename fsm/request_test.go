@@ -10,9 +10,9 @@ import (
 	"penstock/internal/spec"
 )
 
-// Case B11: one request repeats a key, once with the same content and once with different content. Then the request is
+// One request repeats a key, once with the same content and once with different content. Then the request is
 // sent again.
-func TestB11SameKeyTwiceInOneRequestFirstWins(t *testing.T) {
+func TestSameKeyTwiceInOneRequestFirstWins(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	res := r.send("c", "K1=a", "K2=a", "K1=a", "K3=a", "K2=b")
@@ -150,9 +150,9 @@ func TestDedupFullRefusesOrShortens(t *testing.T) {
 	}
 }
 
-// Case B10: the keys are stored apart from the log's records, so the answers stay the same after a restart or an
+// The keys are stored apart from the log's records, so the answers stay the same after a restart or an
 // installed snapshot.
-func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
+func TestDuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	ids := make([]string, 1000)
@@ -183,7 +183,7 @@ func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 
 // The dedup key is (source, id) within the channel, for any sender, node, session or request. Each source has separate
 // ids.
-func TestL17DedupPerProducer(t *testing.T) {
+func TestDedupSpansProducersAndLeaders(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c"))
 	require.EqualValues(t, 1, r.send("c", "k1").Accepted)

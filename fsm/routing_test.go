@@ -166,7 +166,7 @@ func (r *routed) checkShortcuts(e *emitter) {
 	}
 }
 
-func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T) {
+func TestADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T) {
 	r := newRouted(t, 1, "")
 	at := r.accept(2).Index
 	r.spec.Draining = true
@@ -187,7 +187,7 @@ func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T
 	require.Equal(t, want, r.ledger("c"), "a later version of the spec does not bring it back")
 }
 
-func TestSec02PoisonIsClosedAsFiltered(t *testing.T) {
+func TestPoisonIsClosedAsFiltered(t *testing.T) {
 	r := newRouted(t, 1, "")
 	poison := command.Outcome{First: 1, Last: 2, Kind: delivery.Poison, Positions: positions(r.accept(2).Index, 0, 2)}
 	require.Equal(t, command.OK, r.report(r.info, poison))

@@ -22,7 +22,7 @@ func failingBatch(r *harness) (EmitterInfo, command.Outcome) {
 	}
 }
 
-func TestR10TheWaitIsStored(t *testing.T) {
+func TestTheWaitIsStored(t *testing.T) {
 	r := newHarness(t)
 	e, failed := failingBatch(r)
 	require.Equal(t, command.OK, r.report(e, failed))
@@ -30,7 +30,7 @@ func TestR10TheWaitIsStored(t *testing.T) {
 	require.Equal(t, failed.Wait, got.Wait)
 }
 
-func TestR24APauseIsCreditedOnce(t *testing.T) {
+func TestAPauseIsCreditedOnce(t *testing.T) {
 	r := newHarness(t)
 	e, failed := failingBatch(r)
 	failed.Wait = command.Wait{}

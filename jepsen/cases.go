@@ -16,7 +16,7 @@ func casesCommand() *cobra.Command {
 	o := runner.Defaults()
 	rounds, hold := 20, 5*time.Minute
 	cmd := &cobra.Command{
-		Use: "case [NAME...]", Short: "reports from users of similar systems, as scenarios: B10, B45, S15",
+		Use: "case [NAME...]", Short: "reports from users of similar systems, as scenarios: lasting-dedup, power-off-all, isolated-follower",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := ensureBinary(cmd, &o); err != nil {
 				return err
@@ -38,7 +38,7 @@ func casesCommand() *cobra.Command {
 				if worst != check.Fail && verdict != check.Pass {
 					worst = verdict
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "%-4s %s\n     %s %s\n", c.Name, c.What, verdict, strings.Join(why, ""))
+				fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n     %s %s\n", c.Name, c.What, verdict, strings.Join(why, ""))
 			}
 			if worst != check.Pass {
 				return verdictError{worst}
@@ -47,7 +47,7 @@ func casesCommand() *cobra.Command {
 		},
 	}
 	runFlags(cmd, &o)
-	cmd.Flags().IntVar(&rounds, "rounds", rounds, "of B45")
-	cmd.Flags().DurationVar(&hold, "hold", hold, "isolation of S15")
+	cmd.Flags().IntVar(&rounds, "rounds", rounds, "of power-off-all")
+	cmd.Flags().DurationVar(&hold, "hold", hold, "how long isolated-follower isolates")
 	return cmd
 }

@@ -13,7 +13,7 @@ import (
 	"penstock/node/access"
 )
 
-func TestHole1TheLeaderRefusesACommandBeyondTheGrant(t *testing.T) {
+func TestTheLeaderRefusesACommandBeyondTheGrant(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		hash, err := access.Hash(access.NewToken())
 		require.NoError(t, err)

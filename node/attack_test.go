@@ -16,7 +16,7 @@ import (
 	"penstock/node/storage"
 )
 
-func TestHole11AnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing.T) {
+func TestAnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing.T) {
 	for _, entry := range [][]byte{
 		command.AppendEntry(nil, 1, [][]byte{{200, 1}}),
 		command.AppendEntry(nil, 1, [][]byte{{byte(command.KindFeature), 200}}),
@@ -32,7 +32,7 @@ func TestHole11AnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing
 	require.Regexp(t, `(?m)^RestartPreventExitStatus=.*\b13\b`, string(unit))
 }
 
-func TestHole13ProfilesAreOffByDefaultAndRefuseWebPages(t *testing.T) {
+func TestProfilesAreOffByDefaultAndRefuseWebPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		require.Empty(t, config.Default().Node.Debug)
 		cfg := single(t)

@@ -26,7 +26,7 @@ func inBucketOf(t *testing.T, server *testbucket.Server) config.Config {
 }
 
 // The holder's time is two days behind this machine's, so the standby's wall clock is that far ahead of the cluster.
-func TestF01AStandbyContinuesTheHoldersTime(t *testing.T) {
+func TestAStandbyContinuesTheHoldersTime(t *testing.T) {
 	systems.Only(t)
 	const behind = 48 * time.Hour
 	server := testbucket.InMemory(t)

@@ -15,7 +15,7 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-func TestR18AClientThatClosesItsSendingSideGetsItsAnswer(t *testing.T) {
+func TestAClientThatClosesItsSendingSideGetsItsAnswer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := start(t, single(t))
 		r.putChannel("orders")
@@ -37,7 +37,7 @@ func TestR18AClientThatClosesItsSendingSideGetsItsAnswer(t *testing.T) {
 	})
 }
 
-func TestQ32AStoppingNodeIsNotReadyButStillAccepts(t *testing.T) {
+func TestAStoppingNodeIsNotReadyButStillAccepts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
 		cfg.DrainDelay = spec.Duration(time.Hour)
@@ -56,7 +56,7 @@ func TestQ32AStoppingNodeIsNotReadyButStillAccepts(t *testing.T) {
 	})
 }
 
-func TestSec16TheUnitLimitsMemoryAndHidesFilesAndProcesses(t *testing.T) {
+func TestTheUnitLimitsMemoryAndHidesFilesAndProcesses(t *testing.T) {
 	unit, err := os.ReadFile("../deploy/systemd/penstock.service")
 	require.NoError(t, err)
 	for _, line := range []string{`UMask=00[27]7`, `MemoryMax=\d+[G%]`, `ProtectProc=invisible`} {

@@ -14,9 +14,9 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// F03: events that arrive one at a time take one block of the log each. When only their payload was counted, the log
+// Events that arrive one at a time take one block of the log each. When only their payload was counted, the log
 // grew to 64 times cluster.snapshot_bytes before its first truncation.
-func TestF03SmallEventsKeepTheLogWithinItsBound(t *testing.T) {
+func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)

@@ -49,7 +49,7 @@ func numbered(format string, n int) string {
 	return all.String()
 }
 
-func TestSec18AHeaderHasFewFields(t *testing.T) {
+func TestAHeaderHasFewFields(t *testing.T) {
 	const get, post = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n", "POST /v1/channels/orders/events HTTP/1.1\r\nHost: localhost\r\n"
 	lines := post + "Content-Type: application/x-ndjson\r\nContent-Length: 10000\r\n\r\n" + strings.Repeat("1\n", 5000)
 	for name, c := range map[string]struct {
@@ -74,7 +74,7 @@ func TestSec18AHeaderHasFewFields(t *testing.T) {
 	}
 }
 
-func TestSec18ANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
+func TestANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
 	for request, want := range map[string]int{
 		"GET /healthz": 400,
 		"GET /v1/channels/orders/events?wait=60s": 400,

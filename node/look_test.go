@@ -17,7 +17,7 @@ import (
 // lookEvery is how often a node checks that its files are still there.
 const lookEvery = time.Second
 
-// F09: a node once kept acknowledging after its files were deleted. Its fsyncs of unlinked files counted towards the
+// A node once kept acknowledging after its files were deleted. Its fsyncs of unlinked files counted towards the
 // majority.
 func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 	replace := func(path string) error {

@@ -10,7 +10,7 @@ import (
 	"penstock/node/config"
 )
 
-func TestQ28ANodeSaysWhetherItUsesTheProxyAndNeverShowsItsPassword(t *testing.T) {
+func TestANodeSaysWhetherItUsesTheProxyAndNeverShowsItsPassword(t *testing.T) {
 	const address = "http://user:hunter2@egress.example:3128"
 	t.Setenv("HTTPS_PROXY", address)
 	with := func(proxy string) (*Node, string) {

@@ -62,7 +62,7 @@ func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 	}
 }
 
-// F02: such a node once exited with code 1 at each start. Its supervisor restarted it for ever, and no recovery helped.
+// Such a node once exited with code 1 at each start. Its supervisor restarted it for ever, and no recovery helped.
 func TestNodeCanRecoverFromAnUnknownEntry(t *testing.T) {
 	for name, raw := range map[string][]byte{
 		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.EncodeRequest([]byte{2, 0}),

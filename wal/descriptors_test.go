@@ -12,7 +12,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// R06: a lack of descriptors is not a disk fault, for any file that the log opens. It used to be fatal, and the node
+// A lack of descriptors is not a disk fault, for any file that the log opens. It used to be fatal, and the node
 // exited with the code for "do not restart on this disk".
 func TestTooManyOpenFilesDoNotEndTheLog(t *testing.T) {
 	var refuse atomic.Int64

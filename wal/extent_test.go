@@ -9,7 +9,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// F03: even a small entry takes a block, and no other entry can use the end of a full segment.
+// Even a small entry takes a block, and no other entry can use the end of a full segment.
 func TestTheSizeOfEntriesIsTheDiskTheyTake(t *testing.T) {
 	fsys := memfs.New()
 	l, err := Open(testDir, testConfig(t, fsys)) // 8 blocks, the first is the header

@@ -116,7 +116,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 	what := fmt.Sprintf("%s, operation %d, %v", name, n, cause)
 	l, mem, fsys, fatals := failing(t)
 	require.NoError(t, l.StoreLogs(entries(1, 3, 1, 500)))
-	synctest.Wait() // H01: the operations that prepare the first spare must not be counted for the call
+	synctest.Wait() // The operations that prepare the first spare must not be counted for the call
 	var seen atomic.Int32
 	var fired, removal atomic.Bool
 	fsys.Set(func(op errfs.Op) error {

@@ -12,7 +12,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// F12: the mark names a segment before any entry in it is acknowledged. Otherwise the loss of that file in a power cut
+// The mark names a segment before any entry in it is acknowledged. Otherwise the loss of that file in a power cut
 // would go unnoticed, and so would the loss of its acknowledged entries.
 func TestTheFirstAckOfASegmentWaitsForTheMarkThatNamesIt(t *testing.T) {
 	for name, store := range map[string]func(*Log, []*raft.Log) error{

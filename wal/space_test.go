@@ -16,7 +16,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// B35: on a full disk, the log keeps working as long as the spares and the reserve last. A restart works too. Once
+// On a full disk, the log keeps working as long as the spares and the reserve last. A restart works too. Once
 // there is room, the log returns to normal without an operator's help.
 func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

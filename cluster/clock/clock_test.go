@@ -38,9 +38,9 @@ func at(t *testing.T, c *Clock) time.Duration {
 	return time.Unix(0, now).Sub(start)
 }
 
-// F01: three clocks that agree and are 2 h slow are stepped right together. The old clock jumped by 2 h with the next
+// Three clocks that agree and are 2 h slow are stepped right together. The old clock jumped by 2 h with the next
 // leader.
-func TestF01AStepOfAllWallClocksMovesNoWindow(t *testing.T) {
+func TestAStepOfAllWallClocksMovesNoWindow(t *testing.T) {
 	var real time.Duration
 	m := newMachine(&real, "a")
 	m.step = -2 * time.Hour
@@ -84,8 +84,8 @@ func TestTheClockSettlesOnTheWallClocks(t *testing.T) {
 	require.InDelta(t, 0, (at(t, c) - real).Seconds(), 0.01)
 }
 
-// F01: a machine without a battery begins in 1970, and the first leader must not.
-func TestF01ANewClusterDoesNotBeginIn1970(t *testing.T) {
+// A machine without a battery begins in 1970, and the first leader must not.
+func TestANewClusterDoesNotBeginIn1970(t *testing.T) {
 	walls := func(at ...time.Time) (out []Reading) {
 		for _, w := range at {
 			out = append(out, Reading{Wall: w.UnixNano()})

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSec04ARequestWhoseTermLeapsNeverReachesRaft(t *testing.T) {
+func TestARequestWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 	a, b := wired(t, NewLogStore(durableLog{}))
 	received, raw := answerAll(b), a.NetworkTransport
 	for _, term := range []uint64{maxLeap + 1, math.MaxUint64, maxLeap} {
@@ -34,7 +34,7 @@ func TestSec04ARequestWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 	}
 }
 
-func TestSec04AnAnswerWhoseTermLeapsNeverReachesRaft(t *testing.T) {
+func TestAnAnswerWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 	a, b := wired(t, NewLogStore(durableLog{}))
 	var term atomic.Uint64
 	go func() {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSec05NoCallerOrChannelTakesAllSlots(t *testing.T) {
+func TestNoCallerOrChannelTakesAllSlots(t *testing.T) {
 	for name, holders := range map[string]func(i int) []string{
 		"one caller with many channels": func(i int) []string { return []string{"eve", fmt.Sprint("channel ", i)} },
 		"one channel with many callers": func(i int) []string { return []string{fmt.Sprint("caller ", i), "spam"} },
@@ -32,7 +32,7 @@ func TestSec05NoCallerOrChannelTakesAllSlots(t *testing.T) {
 	}
 }
 
-func TestSec05AFullMethodLeavesRoomForOtherMethodsAndForTheNodesThemselves(t *testing.T) {
+func TestAFullMethodLeavesRoomForOtherMethodsAndForTheNodesThemselves(t *testing.T) {
 	s, c, _ := peerPair(t)
 	started, release := make(chan struct{}), make(chan struct{})
 	defer close(release)

@@ -44,7 +44,7 @@ func trialLines(t *testing.T, f *fake, stdin string, args ...string) (lines []st
 	return lines[1:]
 }
 
-func TestQ27ChannelTestShowsEachVerdictWithoutACluster(t *testing.T) {
+func TestChannelTestShowsEachVerdictWithoutACluster(t *testing.T) {
 	require.Equal(t, []string{
 		"1 - penstock.event big match -",
 		"1 - penstock.event pings filtered -",

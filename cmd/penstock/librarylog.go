@@ -14,7 +14,7 @@ import (
 // gRPC wants its logger before its first use. The node reports a plugin's faults itself.
 func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard)) }
 
-// captureLibraryLog turns the lines that libraries write with package log into debug lines of logger (R04).
+// captureLibraryLog turns the lines that libraries write with package log into debug lines of logger.
 func captureLibraryLog(logger *slog.Logger) {
 	log.SetFlags(0)
 	log.SetOutput(libraryLog{logger})

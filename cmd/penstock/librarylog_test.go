@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestR04LibrariesLogThroughTheNodesLoggerWithoutQuotedBytes(t *testing.T) {
+func TestLibrariesLogThroughTheNodesLoggerWithoutQuotedBytes(t *testing.T) {
 	defer log.SetOutput(log.Writer())
 	var lines strings.Builder
 	captureLibraryLog(slog.New(slog.NewJSONHandler(&lines, &slog.HandlerOptions{Level: slog.LevelDebug})))

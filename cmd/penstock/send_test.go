@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestHole6SendReportsThatItSentNothing(t *testing.T) {
+func TestSendReportsThatItSentNothing(t *testing.T) {
 	f := newFake(t, nil)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `{"position":4,"record":2,"accepted":1}`) // answers both the offset and the events
@@ -29,7 +29,7 @@ func TestHole6SendReportsThatItSentNothing(t *testing.T) {
 	require.Contains(t, errs, "line 3 was not sent")
 }
 
-func TestHole6SendFailsIfOtherEventsTookItsIDs(t *testing.T) {
+func TestSendFailsIfOtherEventsTookItsIDs(t *testing.T) {
 	f := newFake(t, map[string]string{"POST /v1/channels/c/events": `{"index":7,"accepted":1,"duplicates":1,"conflicts":1}`})
 	code, out, errs := cli(t, f, "1\n2\n", "send", "c", "-o", "json")
 	require.Equal(t, exitFailed, code)

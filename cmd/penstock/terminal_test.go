@@ -19,7 +19,7 @@ type screen struct{ bytes.Buffer }
 
 func (*screen) Stat() (fs.FileInfo, error) { return os.Stat(os.DevNull) }
 
-func TestHole10NoCommandPassesControlCharactersToATerminal(t *testing.T) {
+func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 	const evil = "evil\u009b2J\u202e\u2066\x7f"
 	const line = `{"specversion":"1.0","id":"` + "\u202e" + `","source":"/s","type":"t","data":"` + evil + `","penstockindex":5,"penstockordinal":0}` + "\n"
 	f := newFake(t, nil)

@@ -87,7 +87,7 @@ func TestCheckNamesTheProblemInKafkasTerms(t *testing.T) {
 	require.Contains(t, b.failures(Sink{}, b.sinkConfig().With(suite.Map{"marks_topic": b.NewTopic(t, 1).Name})), "cleanup.policy=delete")
 }
 
-func TestX05CheckNamesEachMissingACLOrSaysThatItCannotTell(t *testing.T) {
+func TestCheckNamesEachMissingACLOrSaysThatItCannotTell(t *testing.T) {
 	b := startBrokers(t)
 	login := b.newUser()
 	sink, source := b.sinkConfig().With(login), b.sourceConfig().With(login).With(suite.Map{"group": b.Name})
@@ -120,7 +120,7 @@ func TestX05CheckNamesEachMissingACLOrSaysThatItCannotTell(t *testing.T) {
 	b.awaitProblems(Source{}, source, "")
 }
 
-func TestX07CheckWarnsThatTombstonesExpire(t *testing.T) {
+func TestCheckWarnsThatTombstonesExpire(t *testing.T) {
 	b := startBrokers(t, "cleanup.policy=compact", "delete.retention.ms=1234")
 	require.Contains(t, b.findings(Source{}, b.sourceConfig(), (*plugin.Finding).GetWarning), "delete.retention.ms, which is 1234")
 }

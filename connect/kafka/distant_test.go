@@ -15,7 +15,7 @@ func distantSink(t testing.TB, cluster *kafkatest.Cluster, order string) suite.D
 	return suite.Distant{Connector: "kafka", Config: config, Semantics: "exactly-once", Order: order}
 }
 
-func TestX01TheSinkTakesABacklogToADistantBrokerInFewTransactions(t *testing.T) {
+func TestTheSinkTakesABacklogToADistantBrokerInFewTransactions(t *testing.T) {
 	parallel(t)
 	distantSink(t, kafkatest.Start(t, kafkatest.Options{Proxy: true}), "total").DrainsInFewAttempts(t)
 }

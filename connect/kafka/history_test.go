@@ -19,7 +19,7 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-func TestX02DeletedRecordsOfANewPartitionAreAGap(t *testing.T) {
+func TestDeletedRecordsOfANewPartitionAreAGap(t *testing.T) {
 	h := newHost(startBrokers(t))
 	h.read(0)
 	h.close()
@@ -76,7 +76,7 @@ func TestRetentionThatPassesARunningSourceIsAGap(t *testing.T) {
 	require.ErrorContains(t, err, fmt.Sprintf("deleted the unread offsets %d to 5", len(h.log)))
 }
 
-func TestX12ARecreatedTopicIsAGap(t *testing.T) {
+func TestARecreatedTopicIsAGap(t *testing.T) {
 	h := newHost(startBrokers(t))
 	h.config = suite.Map{"on_gap": "skip"}
 	h.Produce(0, "a", "b")
@@ -92,7 +92,7 @@ func TestX12ARecreatedTopicIsAGap(t *testing.T) {
 }
 
 // The snapshot and the restart repeat the leader epoch too, so only the last record tells the histories apart.
-func TestX12ARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
+func TestARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	parallel(t)
 	b := topicIn(t, kafkatest.Start(t, kafkatest.Options{}), 1)
 	broker, snapshot := b.Brokers[0], t.TempDir()
@@ -125,7 +125,7 @@ func TestX12ARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	require.NoError(t, paused.open())
 }
 
-func TestX12AnUncleanElectionIsAGap(t *testing.T) {
+func TestAnUncleanElectionIsAGap(t *testing.T) {
 	if parallel(t); !systems.Full() {
 		systems.RunsWith(t, "soak, because it needs three brokers")
 	}

@@ -48,7 +48,7 @@ func oddRecords() (records []*kgo.Record) {
 }
 
 // The channel is the first example of the guide. The compacted topic also gets its records while connectors are killed.
-func TestQ15Q16MirrorKeepsEachRecordAsKafkasOwnConsumerSeesIt(t *testing.T) {
+func TestMirrorKeepsEachRecordAsKafkasOwnConsumerSeesIt(t *testing.T) {
 	compact := []string{"cleanup.policy=compact", "segment.ms=100", "min.cleanable.dirty.ratio=0.001"}
 	odd := startBrokers(t)
 	oddCopy, table, tableCopy := topicIn(t, odd.Cluster, 3), topicIn(t, odd.Cluster, 1, compact...), topicIn(t, odd.Cluster, 1, compact...)

@@ -15,7 +15,7 @@ import (
 	"penstock/plugin"
 )
 
-func TestQ17SourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
+func TestSourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
 	read := func(r *kgo.Record, id string) *plugin.Event {
 		c := sourceConfig{Headers: true}
 		c.ID = id
@@ -56,7 +56,7 @@ func TestEventHasTheCoordinatesKeyAndHeadersOfItsRecord(t *testing.T) {
 	require.Equal(t, []byte{0, 0xff}, r.Key)
 }
 
-func TestQ16OnlyAnEventWithoutDataBecomesATombstone(t *testing.T) {
+func TestOnlyAnEventWithoutDataBecomesATombstone(t *testing.T) {
 	for kind, want := range map[plugin.DataKind][]byte{plugin.DataNone: nil, plugin.DataText: {}, plugin.DataBinary: {}} {
 		r, err := (&sinkConfig{Mode: "original"}).recordOf(&plugin.Event{DataKind: kind}, "")
 		require.NoError(t, err)
@@ -70,7 +70,7 @@ func mirrored(t *testing.T, e *plugin.Event) *kgo.Record {
 	return r
 }
 
-func TestQ15SinkRestoresEachRecord(t *testing.T) {
+func TestSinkRestoresEachRecord(t *testing.T) {
 	for _, contentType := range []string{"", "text/plain"} {
 		source := sourceConfig{Headers: true, Settings: binding.Settings{Type: "t", ContentType: contentType}}
 		for _, r := range append(oddRecords(), &kgo.Record{Headers: []kgo.RecordHeader{{}, {}}}) {
@@ -79,7 +79,7 @@ func TestQ15SinkRestoresEachRecord(t *testing.T) {
 	}
 }
 
-func TestQ17AMirrorWithoutHeadersKeepsThoseOfCloudEvents(t *testing.T) {
+func TestAMirrorWithoutHeadersKeepsThoseOfCloudEvents(t *testing.T) {
 	r := &kgo.Record{Value: []byte("a"), Headers: headers("ce_type", "paid", "token", "secret", "Content-Type", "text/plain")}
 	got := mirrored(t, (&sourceConfig{}).eventOf(r, "t/0", "kafka://c"))
 	require.Equal(t, headers("ce_type", "paid", "Content-Type", "text/plain"), got.Headers)

@@ -138,7 +138,7 @@ func TestNewOwnerAbortsTheOpenTransactionOfTheOldOne(t *testing.T) {
 	require.Equal(t, []string{"1", "2", "3"}, b.committed())
 }
 
-func TestX03KafkaDecidesWhatIsTooLarge(t *testing.T) {
+func TestKafkaDecidesWhatIsTooLarge(t *testing.T) {
 	b := startBrokers(t, "max.message.bytes=100000")
 	s, large, next, compressible := b.sink(1), batchOf(1), batchOf(2), batchOf(3)
 	large.Deliveries[0].Event.Data, compressible.Deliveries[0].Event.Data = noise(200_000), make([]byte, 2<<20)
@@ -152,7 +152,7 @@ func TestX03KafkaDecidesWhatIsTooLarge(t *testing.T) {
 	require.Equal(t, strings.Repeat("D", 20), b.deliver(s, lowered))
 }
 
-func TestX04ABatchThatOutlastsATransactionArrivesInParts(t *testing.T) {
+func TestABatchThatOutlastsATransactionArrivesInParts(t *testing.T) {
 	b := startBrokers(t, "max.message.bytes=100000")
 	login := b.newUser()
 	b.allow(kadm.NewACLs().Topics(b.Name).TransactionalIDs(b.Name).ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll))
@@ -167,14 +167,14 @@ func TestX04ABatchThatOutlastsATransactionArrivesInParts(t *testing.T) {
 }
 
 // The cases share a new cluster, in this order.
-func TestX05X06X09SinkOnANewAndStrictCluster(t *testing.T) {
+func TestSinkOnANewAndStrictCluster(t *testing.T) {
 	parallel(t)
 	b := topicIn(t, kafkatest.Start(t, kafkatest.Options{Settings: []string{
 		"transaction.max.timeout.ms=15000", "transactional.id.expiration.ms=2000", "transaction.remove.expired.transaction.cleanup.interval.ms=200",
 	}}), 1)
 	shorter := suite.Map{"transaction_timeout": "15s"}
-	require.Empty(t, b.failures(Sink{}, b.sinkConfig().With(shorter)), "X05: the first check waits for the coordinator")
-	require.Contains(t, b.failures(Sink{}, b.sinkConfig()), "transaction.max.timeout.ms is 15000", "X09")
+	require.Empty(t, b.failures(Sink{}, b.sinkConfig().With(shorter)), "the first check waits for the coordinator")
+	require.Contains(t, b.failures(Sink{}, b.sinkConfig()), "transaction.max.timeout.ms is 15000")
 
 	var sinks []plugin.Sink
 	for _, prefix := range []string{"a", "b", "c", "d"} {
@@ -185,7 +185,7 @@ func TestX05X06X09SinkOnANewAndStrictCluster(t *testing.T) {
 		for i, s := range sinks {
 			running.Go(func() {
 				_, err := s.Deliver(b.ctx, batchOf(first+uint64(i)*blockEvents))
-				assert.NoError(t, err, "X06")
+				assert.NoError(t, err)
 			})
 		}
 		running.Wait()
@@ -200,6 +200,6 @@ func TestX05X06X09SinkOnANewAndStrictCluster(t *testing.T) {
 	})
 	deliverTogether(2)
 	_, err := b.sink(1).Deliver(b.ctx, batchOf(3))
-	require.ErrorContains(t, err, "set transaction_timeout", "X09")
+	require.ErrorContains(t, err, "set transaction_timeout")
 	require.Len(t, b.records(), 8)
 }

@@ -144,7 +144,7 @@ func TestOffsetsWithoutACheckpointResumeUnderTheSameIDs(t *testing.T) {
 }
 
 // It is not parallel, because it sets the memory limit of the process.
-func TestQ06Sec23ABatchThatWouldFillTheMemoryIsPoison(t *testing.T) {
+func TestABatchThatWouldFillTheMemoryIsPoison(t *testing.T) {
 	systems.Only(t)
 	h := newHost(topicIn(t, kafkatest.Shared(t), 1))
 	producer := h.Client(kgo.ProducerBatchCompression(kgo.ZstdCompression()), kgo.ProducerBatchMaxBytes(64<<20))

@@ -13,7 +13,7 @@ func distantSink(s *server) suite.Distant {
 	return suite.Distant{Connector: "nats", Config: config, Semantics: "at-least-once", Order: "none"}
 }
 
-func TestX01TheSinkTakesABacklogToADistantServerInFewAttempts(t *testing.T) {
+func TestTheSinkTakesABacklogToADistantServerInFewAttempts(t *testing.T) {
 	t.Parallel()
 	distantSink(startServer(t, nil)).DrainsInFewAttempts(t)
 }

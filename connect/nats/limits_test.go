@@ -30,7 +30,7 @@ func (s *server) publishRaw(header, data string) {
 }
 
 // Each read opens the source again, which looks at the message before.
-func TestQ06TheHeadersOfTheLastMessageDoNotStopTheNextStart(t *testing.T) {
+func TestTheHeadersOfTheLastMessageDoNotStopTheNextStart(t *testing.T) {
 	h := &host{server: startServer(t, suite.Map{"allow_direct": true})}
 	for _, header := range []string{
 		"NATS/1.0\r\nStatus: active", "NATS/1.0 503", "NATS/1.0 1", "NATS/1.0\r\nno colon", "junk",
@@ -77,7 +77,7 @@ func TestAFirstStartAndASkipBeginAtWhateverIsOldest(t *testing.T) {
 	require.True(t, plugin.IsGap(arrive(cursors[2], 3)), "this source had a place")
 }
 
-func TestX05CheckRefusesASealedStreamAndPriorityGroups(t *testing.T) {
+func TestCheckRefusesASealedStreamAndPriorityGroups(t *testing.T) {
 	s := startServer(t, nil)
 	s.createConsumer(suite.Map{"priority_groups": []string{"g"}, "priority_policy": "overflow"})
 	require.Contains(t, suite.Problems(t, Source{}, s.config(suite.Map{"consumer": "C"})), "priority groups")

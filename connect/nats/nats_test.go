@@ -24,7 +24,7 @@ func TestSinkDropsARepeatButNotAReplayJob(t *testing.T) {
 	require.Equal(t, []string{"1", "3", "1", "3"}, s.ids())
 }
 
-func TestX03ARaisedMaxPayloadIsNoticed(t *testing.T) {
+func TestARaisedMaxPayloadIsNoticed(t *testing.T) {
 	s := newServer(t, "authorization: {users: [{user: app, password: hunter2}], timeout: 30}\nmax_payload: 10000") // a reload keeps their connections
 	s.start()
 	s.createStream(nil)
@@ -35,13 +35,13 @@ func TestX03ARaisedMaxPayloadIsNoticed(t *testing.T) {
 	require.Equal(t, "delivered already_there", suite.Deliver(t, sink, batch))
 }
 
-func TestX05CheckSaysThatItHasNotTriedToPublish(t *testing.T) {
+func TestCheckSaysThatItHasNotTriedToPublish(t *testing.T) {
 	s := startServer(t, nil)
 	findings := Sink{}.Check(t.Context(), suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
 	require.True(t, findings[len(findings)-1].Warning)
 }
 
-func TestX05CheckNamesAFilterThatMatchesNothing(t *testing.T) {
+func TestCheckNamesAFilterThatMatchesNothing(t *testing.T) {
 	s := startServer(t, nil)
 	require.Empty(t, suite.Problems(t, Source{}, s.config(suite.Map{"subjects": []string{"s.a", "*.b", ">"}})))
 	for _, filter := range []string{"s", "t.a", "t.>"} {

@@ -76,7 +76,7 @@ func (s *server) publish(messages ...*nats.Msg) {
 	}
 }
 
-func TestX02RemovedMessagesAreAGapEvenBeforeTheFirstMessage(t *testing.T) {
+func TestRemovedMessagesAreAGapEvenBeforeTheFirstMessage(t *testing.T) {
 	s := startServer(t, suite.Map{"max_msgs": 2})
 	h, lenient, filtered := &host{server: s}, &host{server: s, more: suite.Map{"skip_missing": true}}, &host{server: s, more: suite.Map{"subjects": []string{"s.b"}}}
 	h.read()
@@ -93,7 +93,7 @@ func TestX02RemovedMessagesAreAGapEvenBeforeTheFirstMessage(t *testing.T) {
 	h.gap("sequences 4 to 4 were removed")
 }
 
-func TestX12ARecreatedStreamIsAGapEvenWithoutTheLastMessage(t *testing.T) {
+func TestARecreatedStreamIsAGapEvenWithoutTheLastMessage(t *testing.T) {
 	s := startServer(t, nil)
 	s.createConsumer(nil)
 	h, durable := &host{server: s}, &host{server: s, more: suite.Map{"consumer": "C"}}
@@ -120,7 +120,7 @@ func TestX12ARecreatedStreamIsAGapEvenWithoutTheLastMessage(t *testing.T) {
 	h.read("6")
 }
 
-func TestX12ARestoredStreamThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
+func TestARestoredStreamThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	s, snapshot := startServer(t, nil), t.TempDir()
 	s.must("s.a", "1")
 	require.NoError(t, os.CopyFS(snapshot, os.DirFS(s.store)))
@@ -137,7 +137,7 @@ func TestX12ARestoredStreamThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	h.read("1", "2", "3")
 }
 
-func TestQ06NoMessageStopsTheSource(t *testing.T) {
+func TestNoMessageStopsTheSource(t *testing.T) {
 	s := newServer(t, "authorization: {user: app, password: hunter2, timeout: 30}\nmax_payload: 8000000")
 	s.start()
 	s.createStream(nil)
@@ -149,7 +149,7 @@ func TestQ06NoMessageStopsTheSource(t *testing.T) {
 	require.Equal(t, plugin.DataBinary, events[0].DataKind, "an empty payload is empty data")
 }
 
-func TestQ17SourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
+func TestSourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
 	s := startServer(t, nil)
 	h := &host{server: s}
 	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))

@@ -14,7 +14,7 @@ func distantSink(t testing.TB, db *pgtest.Server, more suite.Map, order string) 
 	return suite.Distant{Connector: "postgres", Config: pgtest.Config(proxy.Addr).With(more), Semantics: "exactly-once", Order: order}
 }
 
-func TestX01TheSinkTakesABacklogToADistantServerInFewTransactions(t *testing.T) {
+func TestTheSinkTakesABacklogToADistantServerInFewTransactions(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	distantSink(t, pgtest.New(t), suite.Map{"table": "events"}, "key").DrainsInFewAttempts(t)

@@ -127,7 +127,7 @@ func onEachVersion(t *testing.T, test func(*testing.T, *pgtest.Server)) {
 	}
 }
 
-func TestX11SourceStopsWhereItsPublicationWasMissing(t *testing.T) {
+func TestSourceStopsWhereItsPublicationWasMissing(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		db.SQL(`ALTER ROLE app SET client_min_messages = error`)
 		for table, away := range map[string][2]string{
@@ -164,7 +164,7 @@ func TestX11SourceStopsWhereItsPublicationWasMissing(t *testing.T) {
 	})
 }
 
-func TestX12DiskThatWasSetBack(t *testing.T) {
+func TestADiskThatWasSetBackIsAGap(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		quiet, busy, half := replicate(t, db, "quiet", "n int"), replicate(t, db, "busy", "n int"), replicate(t, db, "half", "n int")
 		db.SQL(`INSERT INTO quiet VALUES (1); INSERT INTO busy VALUES (1)`)
@@ -201,7 +201,7 @@ func beginAt(lsn pglogrepl.LSN, xid uint32, at time.Time) *pglogrepl.BeginMessag
 	return &pglogrepl.BeginMessage{FinalLSN: lsn, Xid: xid, CommitTime: at}
 }
 
-func TestX12TransactionOfAnotherHistoryAtTheSameLSNIsNotTakenForTheLastOne(t *testing.T) {
+func TestTransactionOfAnotherHistoryAtTheSameLSNIsNotTakenForTheLastOne(t *testing.T) {
 	begin := beginAt(100, 7, time.UnixMicro(5))
 	for _, other := range []struct {
 		xid    uint32
@@ -214,7 +214,7 @@ func TestX12TransactionOfAnotherHistoryAtTheSameLSNIsNotTakenForTheLastOne(t *te
 	}
 }
 
-func TestX12FailoverToAStandbyThatLags(t *testing.T) {
+func TestAFailoverToAStandbyThatLagsIsAGap(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.NewOfVersion(t, pgtest.Newest)
@@ -250,7 +250,7 @@ func TestX12FailoverToAStandbyThatLags(t *testing.T) {
 	busy.requireNumbers("1 2 3 99")
 }
 
-func TestX12RestoreToAPointInTime(t *testing.T) {
+func TestARestoreToAPointInTimeIsAGap(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		h := replicate(t, db, "t", "n int")
 		db.SQL(`INSERT INTO t VALUES (1)`)
@@ -270,7 +270,7 @@ func TestX12RestoreToAPointInTime(t *testing.T) {
 	})
 }
 
-func TestX12SlotThatWasLostOrMoved(t *testing.T) {
+func TestASlotThatWasLostOrMovedIsAGap(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		for _, c := range []struct{ table, harm, want string }{
 			{"gone", `SELECT pg_drop_replication_slot('gone')`, "a skip creates a new slot"},
@@ -292,7 +292,7 @@ func TestX12SlotThatWasLostOrMoved(t *testing.T) {
 	})
 }
 
-func TestX12OutboxKeepsANewRowWithTheIDAndXminOfALostOne(t *testing.T) {
+func TestOutboxKeepsANewRowWithTheIDAndXminOfALostOne(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -310,7 +310,7 @@ func TestX12OutboxKeepsANewRowWithTheIDAndXminOfALostOne(t *testing.T) {
 	h.requireNumbers("1 2")
 }
 
-func TestQ13SourceThatIsNotReadLetsTheServerShutDown(t *testing.T) {
+func TestSourceThatIsNotReadLetsTheServerShutDown(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		db.SQL(`ALTER ROLE app SET wal_sender_timeout = '3s'`)
 		h := replicate(t, db, "t", "n int, padding text")
@@ -328,7 +328,7 @@ func TestQ13SourceThatIsNotReadLetsTheServerShutDown(t *testing.T) {
 	})
 }
 
-func TestQ14LostSlotStopsTheSourceUntilAnOperatorSkips(t *testing.T) {
+func TestLostSlotStopsTheSourceUntilAnOperatorSkips(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db, c := pgtest.New(t), suite.StartCluster(t)
@@ -354,7 +354,7 @@ func TestQ14LostSlotStopsTheSourceUntilAnOperatorSkips(t *testing.T) {
 	require.Zero(t, c.WaitAccepted(3).Duplicates)
 }
 
-func TestX12MaintenanceAndRestartsAreNoGap(t *testing.T) {
+func TestMaintenanceAndRestartsAreNoGap(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		db.SQL(`CREATE TABLE t (n int PRIMARY KEY, v text); CREATE TABLE u (n int PRIMARY KEY); CREATE PUBLICATION t FOR TABLE t (n, v) WHERE (n > 0)`)
 		h := newHost(t, db, suite.Map{"publication": "t", "slot": "t", "heartbeat": "100ms"})
@@ -382,7 +382,7 @@ func TestX12MaintenanceAndRestartsAreNoGap(t *testing.T) {
 	})
 }
 
-func TestX12TheCheckWarnsOfAStandbyThatTheSourceDoesNotWaitFor(t *testing.T) {
+func TestTheCheckWarnsOfAStandbyThatTheSourceDoesNotWaitFor(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		in := suite.Instance(t, pgtest.Config(db.Addr).With(suite.Map{"publication": "p", "slot": "s"}))
 		warns := func() bool {

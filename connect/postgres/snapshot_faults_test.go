@@ -77,7 +77,7 @@ func waitForSnapshot(t *testing.T, c *suite.Cluster) {
 	}
 }
 
-func TestQ14TableIsCopiedUnderWritesAndKills(t *testing.T) {
+func TestTableIsCopiedUnderWritesAndKills(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	rows := 30_000

@@ -60,7 +60,7 @@ const (
 		INSERT INTO parts SELECT generate_series(1, 100), 'v'; INSERT INTO whole VALUES (1, 2); INSERT INTO indexed VALUES (1, 'a');`
 )
 
-func TestQ14SnapshotHasTheRowsThatTheStreamWouldHaveSent(t *testing.T) {
+func TestSnapshotHasTheRowsThatTheStreamWouldHaveSent(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		const use = "\\c latin\nSET ROLE app; SET client_encoding = 'UTF8';"
 		db.SQL(`RESET ROLE; CREATE DATABASE latin OWNER app TEMPLATE template0 ENCODING 'LATIN1';
@@ -85,7 +85,7 @@ func TestQ14SnapshotHasTheRowsThatTheStreamWouldHaveSent(t *testing.T) {
 	})
 }
 
-func TestQ14SnapshotRefusesTablesThatItCannotReadInFull(t *testing.T) {
+func TestSnapshotRefusesTablesThatItCannotReadInFull(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -167,7 +167,7 @@ func (c *copier) requireEqual() {
 	require.Equal(c.t, c.db.SQL(fmt.Sprintf(rows, c.table)), c.db.SQL(fmt.Sprintf(rows, "copy."+c.table)))
 }
 
-func TestQ14CopyIsExactWhateverOvertakesAChunk(t *testing.T) {
+func TestCopyIsExactWhateverOvertakesAChunk(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.NewOfVersion(t, pgtest.Newest)
@@ -200,7 +200,7 @@ func TestQ14CopyIsExactWhateverOvertakesAChunk(t *testing.T) {
 
 func fromSnapshot(e *plugin.Event) bool { return e.Type == "postgres.snapshot" }
 
-func TestQ14SnapshotWaitsForACommitThatIsInTheStreamButNotVisible(t *testing.T) {
+func TestSnapshotWaitsForACommitThatIsInTheStreamButNotVisible(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -222,7 +222,7 @@ func TestQ14SnapshotWaitsForACommitThatIsInTheStreamButNotVisible(t *testing.T) 
 	c.requireEqual()
 }
 
-func TestQ14SnapshotResumesAtItsRowAndBeginsAgainAfterASkip(t *testing.T) {
+func TestSnapshotResumesAtItsRowAndBeginsAgainAfterASkip(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -246,7 +246,7 @@ func TestQ14SnapshotResumesAtItsRowAndBeginsAgainAfterASkip(t *testing.T) {
 	h.requireNumbers("1 2 1 2")
 }
 
-func TestQ14TurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T) {
+func TestTurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -267,7 +267,7 @@ func TestQ14TurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T)
 	require.Equal(t, "public.u", h.events[0].Subject)
 }
 
-func TestQ14ARowOfAChunkIsNotTakenForOneWithAKeyThatIsGone(t *testing.T) {
+func TestARowOfAChunkIsNotTakenForOneWithAKeyThatIsGone(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	c := copyOf(t, pgtest.New(t), "t", 3)

@@ -20,7 +20,7 @@ func (h *host) requireFailure(want string) {
 	require.ErrorContains(h.t, err, want)
 }
 
-func TestQ05OutboxFailsIfItsStatementsMissRows(t *testing.T) {
+func TestOutboxFailsIfItsStatementsMissRows(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -56,7 +56,7 @@ func TestQ05OutboxFailsIfItsStatementsMissRows(t *testing.T) {
 	h.requireNumbers("1 2 3")
 }
 
-func TestX15CheckFailsWhereTheSourceCannotStart(t *testing.T) {
+func TestCheckFailsWhereTheSourceCannotStart(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.NewOfVersion(t, pgtest.Newest)
@@ -75,7 +75,7 @@ func TestX15CheckFailsWhereTheSourceCannotStart(t *testing.T) {
 	require.Empty(t, standby.SQL(`TABLE pg_replication_slots`))
 }
 
-func TestX14OutboxBehindAPoolerIgnoresAnotherClientsSearchPath(t *testing.T) {
+func TestOutboxBehindAPoolerIgnoresAnotherClientsSearchPath(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)
@@ -92,7 +92,7 @@ func TestX14OutboxBehindAPoolerIgnoresAnotherClientsSearchPath(t *testing.T) {
 	require.Equal(t, "0|1", db.SQL(`SELECT (SELECT count(*) FROM outbox), count(*) FROM other.outbox`))
 }
 
-func TestQ06OutboxRowWithoutAFormInUTF8IsPoison(t *testing.T) {
+func TestOutboxRowWithoutAFormInUTF8IsPoison(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)

@@ -44,7 +44,7 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 	}
 	client := sdk.NewFromConfig(config, func(o *sdk.Options) {
 		o.UsePathStyle = s.PathStyle
-		// The newer checksums need the encoding aws-chunked, which many stores refuse or store as it is (Q20).
+		// The newer checksums need the encoding aws-chunked, which many stores refuse or store as it is.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 	})

@@ -11,8 +11,8 @@ import (
 // maxBound is the longest minimum or maximum that a Parquet footer keeps, in bytes.
 const maxBound = 128
 
-// dropLongBounds removes long minimums and maximums from the footer, in place. The library copies whole values there
-// (Q21). Its option to skip them is no cure: the page index then claims that all values are empty, and a reader that
+// dropLongBounds removes long minimums and maximums from the footer, in place. The library copies whole values there.
+// Its option to skip them is no cure: the page index then claims that all values are empty, and a reader that
 // trusts the index misses rows.
 //
 //	| pages and indexes | footer, in Thrift | length of the footer, u32le | "PAR1" |

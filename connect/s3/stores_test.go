@@ -47,20 +47,20 @@ func plainStore(t *testing.T, change func([]byte) []byte) (config suite.Map, obj
 	return s3test.Config("", "ndjson").With(suite.Map{"endpoint": server.URL, "tls": suite.Map{"ca": string(ca)}}), objects
 }
 
-func TestQ20AStoreGetsAPlainBodyOverTLS(t *testing.T) {
+func TestAStoreGetsAPlainBodyOverTLS(t *testing.T) {
 	config, objects := plainStore(t, bytes.Clone)
 	require.Equal(t, "delivered", suite.Deliver(t, suite.OpenSink(t, Sink{}, suite.Instance(t, config)), suite.Batch(1, "7")))
 	object, _ := objects.Load("/lake/batch1.ndjson")
 	require.JSONEq(t, `{"specversion":"1.0","id":"1","source":"/test","type":"test","data":7,"penstockseq":1}`, string(object.([]byte)))
 }
 
-func TestQ20TheProbeFindsAStoreThatChangesBodies(t *testing.T) {
+func TestTheProbeFindsAStoreThatChangesBodies(t *testing.T) {
 	config, _ := plainStore(t, func(body []byte) []byte { return bytes.ToUpper(body) })
 	_, err := Sink{}.Open(t.Context(), suite.Instance(t, config))
 	require.ErrorContains(t, err, "other bytes")
 }
 
-func TestQ21ALongStringIsInAParquetObjectOnlyAsData(t *testing.T) {
+func TestALongStringIsInAParquetObjectOnlyAsData(t *testing.T) {
 	long := strings.Repeat("z", 500_000)
 	batch := suite.Batch(1, `{"s":"`+long+`"}`)
 	var versions columns.Versions
@@ -78,7 +78,7 @@ func TestQ21ALongStringIsInAParquetObjectOnlyAsData(t *testing.T) {
 	}
 }
 
-func TestQ36DuckDBReadsTheFolderOfADayFromBothStores(t *testing.T) {
+func TestDuckDBReadsTheFolderOfADayFromBothStores(t *testing.T) {
 	systems.Only(t)
 	midnight := time.Date(2026, 3, 5, 0, 0, 0, 0, time.UTC)
 	batch := func(first int, times ...time.Duration) *plugin.SinkBatch {
@@ -112,7 +112,7 @@ func TestQ36DuckDBReadsTheFolderOfADayFromBothStores(t *testing.T) {
 	})
 }
 
-func TestQ36AReplayedDeadLetterHasTheFolderOfItsFirstAttempt(t *testing.T) {
+func TestAReplayedDeadLetterHasTheFolderOfItsFirstAttempt(t *testing.T) {
 	systems.Only(t)
 	server, c := s3test.New(t), suite.StartCluster(t)
 	proxy := suite.NewProxy(t, server.Addr)

@@ -100,7 +100,7 @@ func TestAMessageKeepsItsGroupTimeAndAttributes(t *testing.T) {
 		[]string{e.Type, e.OrderKey(), e.Time, e.Extension("sqsattributes")})
 }
 
-func TestQ17SourceReadsWhatTheSinkWrites(t *testing.T) {
+func TestSourceReadsWhatTheSinkWrites(t *testing.T) {
 	sent := suite.Batch(7, `{"n":1}`).Deliveries[0].Event
 	sent.Extensions = []*plugin.Extension{{Name: "tenant", Value: "acme"}}
 	body, err := sent.AppendJSON(nil)
@@ -109,7 +109,7 @@ func TestQ17SourceReadsWhatTheSinkWrites(t *testing.T) {
 	require.Equal(t, []string{"m", "7", "test", "acme", `{"n":1}`}, []string{e.Id, e.Extension("producerid"), e.Type, e.Extension("tenant"), string(e.Data)})
 }
 
-func TestX12ARecreatedQueueIsAGap(t *testing.T) {
+func TestARecreatedQueueIsAGap(t *testing.T) {
 	s := startServer(t, "q")
 	req := &plugin.OpenSourceRequest{Instance: suite.Instance(t, s.config(shortPolls))}
 	commitFirstBatch := func() error {

@@ -114,7 +114,7 @@ func TestRetryOverwritesTheFileWithItself(t *testing.T) {
 	require.Len(t, names(t, fsys), 1)
 }
 
-func TestS12CrashAtAnyStepLeavesTheWholeFileOrNone(t *testing.T) {
+func TestCrashAtAnyStepLeavesTheWholeFileOrNone(t *testing.T) {
 	base := memfs.New()
 	var crashes []*memfs.FS
 	fsys := errfs.Wrap(base, func(op errfs.Op) error {

@@ -14,7 +14,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-func TestF06AMovedDirectoryIsCreatedAgainWithinTheAttempt(t *testing.T) {
+func TestAMovedDirectoryIsCreatedAgainWithinTheAttempt(t *testing.T) {
 	for name, moment := range map[string]func(errfs.Op) bool{
 		"before the attempt": func(errfs.Op) bool { return true },
 		"during the attempt": func(op errfs.Op) bool { return op.Kind == errfs.Rename },

@@ -82,7 +82,7 @@ func (b *bed) process() *pluginhost.Process {
 
 func text(s string) foreign.Text { return foreign.Stored([]byte(s)) }
 
-func TestSec06AReasonHasTheCodeButNoWordOfThePlugin(t *testing.T) {
+func TestAReasonHasTheCodeButNoWordOfThePlugin(t *testing.T) {
 	res := start(t, testplugin.Config{}, spec.Plugin{}).send("refused")
 	for _, res := range []sink.Result{res, res.Of(1)} {
 		require.Equal(t, "plugin test reports an error with the code E42", res.Reason)

@@ -48,7 +48,7 @@ func TestJitterSpreadsAtEveryStep(t *testing.T) {
 	require.LessOrEqual(t, Backoff(retry, 1, 1), 1200*time.Millisecond)
 }
 
-func TestB14RetryAfterIsHonouredAndBounded(t *testing.T) {
+func TestRetryAfterIsHonouredAndBounded(t *testing.T) {
 	retry := spec.Retry{Backoff: spec.Backoff{Min: spec.Duration(time.Second), Max: spec.Duration(5 * time.Minute), Jitter: 0.2}}
 	for seed := range uint64(200) {
 		d := RetryDelay(retry, seed, 1, 7*time.Second)

@@ -76,7 +76,7 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 	})
 }
 
-func TestF13FailedRepeatsNeverStopNewEvents(t *testing.T) {
+func TestFailedRepeatsNeverStopNewEvents(t *testing.T) {
 	for _, kind := range []Kind{Retry, Urgent, Scheduled, Manual, Job} {
 		synctest.Test(t, func(t *testing.T) {
 			g := New(nil, nil, Config{Emitter: emitter()})
@@ -92,7 +92,7 @@ func TestF13FailedRepeatsNeverStopNewEvents(t *testing.T) {
 	}
 }
 
-func TestF13RetriesAndReplaysTogetherLeaveSlotsForNewEvents(t *testing.T) {
+func TestRetriesAndReplaysTogetherLeaveSlotsForNewEvents(t *testing.T) {
 	g := New(nil, nil, Config{Emitter: emitter()})
 	for _, kind := range []Kind{Retry, Job, Scheduled} {
 		require.True(t, admit(g, kind).Granted())
@@ -101,7 +101,7 @@ func TestF13RetriesAndReplaysTogetherLeaveSlotsForNewEvents(t *testing.T) {
 	require.True(t, admit(g, First).Granted())
 }
 
-func TestF13AttemptsThatHangBesideASuccessAreNoOutage(t *testing.T) {
+func TestAttemptsThatHangBesideASuccessAreNoOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := emitter()
 		e.Concurrency = 100

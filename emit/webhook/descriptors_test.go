@@ -13,7 +13,7 @@ import (
 	"penstock/emit/sink/sinktest"
 )
 
-func TestR06ADialWithoutADescriptorIsNotAnAttempt(t *testing.T) {
+func TestADialWithoutADescriptorIsNotAnAttempt(t *testing.T) {
 	s := newSink(t, newReceiver(t).URL)
 	s.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: os.NewSyscallError("socket", syscall.EMFILE)}

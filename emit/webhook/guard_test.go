@@ -12,7 +12,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-func TestS03NoSpellingOfAPrivateAddressIsPublic(t *testing.T) {
+func TestNoSpellingOfAPrivateAddressIsPublic(t *testing.T) {
 	for _, s := range []string{
 		"127.0.0.1", "127.9.9.9", "10.0.0.1", "172.16.0.1", "172.31.255.255", "192.168.1.1", "169.254.169.254", "0.0.0.0", "0.1.2.3",
 		"100.64.0.1", "198.18.0.1", "192.0.2.1", "224.0.0.1", "255.255.255.255", "240.0.0.1",
@@ -28,7 +28,7 @@ func TestS03NoSpellingOfAPrivateAddressIsPublic(t *testing.T) {
 	require.ErrorIs(t, denyPrivate("tcp", "nonsense", nil), errPrivate)
 }
 
-func TestS03DenyPrivateIsCheckedAtTheDialAndSendsNothing(t *testing.T) {
+func TestDenyPrivateIsCheckedAtTheDialAndSendsNothing(t *testing.T) {
 	r := newReceiver(t)
 	u, err := url.Parse(r.URL)
 	require.NoError(t, err)
@@ -47,7 +47,7 @@ func TestS03DenyPrivateIsCheckedAtTheDialAndSendsNothing(t *testing.T) {
 	require.True(t, open.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`)).OK, "without the option a private address is a destination like any other")
 }
 
-func TestS03RedirectsAreNotFollowedAndLeakNoHeader(t *testing.T) {
+func TestRedirectsAreNotFollowedAndLeakNoHeader(t *testing.T) {
 	target := newReceiver(t)
 	from := newReceiver(t)
 	from.response = func(w http.ResponseWriter, _ *http.Request) {

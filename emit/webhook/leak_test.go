@@ -13,7 +13,7 @@ import (
 	"penstock/emit/sink/sinktest"
 )
 
-func TestHole12ReasonsNeverQuoteTheResponse(t *testing.T) {
+func TestReasonsNeverQuoteTheResponse(t *testing.T) {
 	for _, response := range []string{
 		`{"card":"hush"}`, "hush 200 OK", "HTTP/1.1 hush OK", "HTTP/1.1 400 hush", "HTTP/1.1 200 OK\r\nhush",
 		"HTTP/1.1 200 OK\r\nContent-Length: hush", "HTTP/1.1 200 OK\r\nTransfer-Encoding: hush",
@@ -26,7 +26,7 @@ func TestHole12ReasonsNeverQuoteTheResponse(t *testing.T) {
 	}
 }
 
-func TestHole17TheURLTakesSecretsByReference(t *testing.T) {
+func TestTheURLTakesSecretsByReference(t *testing.T) {
 	const value = "a/b c+&?#=@%"
 	t.Setenv("PENSTOCK_TEST_TOKEN", value)
 	r := newReceiver(t)
@@ -37,7 +37,7 @@ func TestHole17TheURLTakesSecretsByReference(t *testing.T) {
 	require.Equal(t, "/"+value+"map[key:["+value+"]]", <-got)
 }
 
-func TestHole17ReservedIPv6RangesAreNotPublic(t *testing.T) {
+func TestReservedIPv6RangesAreNotPublic(t *testing.T) {
 	for _, s := range []string{"::ffff:0:7f00:1", "3fff::1", "3fff:fff::1", "5f00::1", "100:0:0:1::1", "2001:2::1", "2001:10::1"} {
 		require.False(t, public(netip.MustParseAddr(s)), s)
 	}

@@ -54,7 +54,7 @@ func (h *movingHost) deliver() int {
 	return h.sink.Deliver(context.Background(), sinktest.Batch("c", "1")).Status
 }
 
-func TestF05BusyConnectionsFollowAMovedNameWithinAMinute(t *testing.T) {
+func TestBusyConnectionsFollowAMovedNameWithinAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newMovingHost(t, 200)
 		var senders sync.WaitGroup
@@ -72,7 +72,7 @@ func TestF05BusyConnectionsFollowAMovedNameWithinAMinute(t *testing.T) {
 	})
 }
 
-func TestF05RepeatedFailuresResolveTheNameAgain(t *testing.T) {
+func TestRepeatedFailuresResolveTheNameAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newMovingHost(t, 503)
 		h.deliver()
@@ -85,7 +85,7 @@ func TestF05RepeatedFailuresResolveTheNameAgain(t *testing.T) {
 	})
 }
 
-func TestR05AnIdleConnectionIsClosedBeforeCommonServersCloseIt(t *testing.T) {
+func TestAnIdleConnectionIsClosedBeforeCommonServersCloseIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newMovingHost(t, 200)
 		h.deliver()

@@ -77,7 +77,7 @@ func deliverOne(t *testing.T, s *Sink) sink.Result {
 	return s.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`))
 }
 
-func TestQ28AttemptsShareOneTunnelAndTheDestinationGetsNoCredentialsOfTheProxy(t *testing.T) {
+func TestAttemptsShareOneTunnelAndTheDestinationGetsNoCredentialsOfTheProxy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		p := newTestProxy(t, r, func(_ http.ResponseWriter, r *http.Request) bool {
@@ -97,7 +97,7 @@ func TestQ28AttemptsShareOneTunnelAndTheDestinationGetsNoCredentialsOfTheProxy(t
 	})
 }
 
-func TestQ28TLSRunsInsideTheTunnelAndChecksTheDestinationsName(t *testing.T) {
+func TestTLSRunsInsideTheTunnelAndChecksTheDestinationsName(t *testing.T) {
 	r := &receiver{Server: bubble.UnstartedServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))}
 	r.Config.ErrorLog = log.New(io.Discard, "", 0)
 	r.StartTLS()
@@ -113,7 +113,7 @@ func TestQ28TLSRunsInsideTheTunnelAndChecksTheDestinationsName(t *testing.T) {
 	require.Equal(t, []string{"CONNECT example.com:443", "CONNECT other.example:443"}, p.requests())
 }
 
-func TestQ28AFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
+func TestAFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
 	response := func(status int) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, r.Header.Get("Proxy-Authorization"), status)
@@ -154,7 +154,7 @@ func TestQ28AFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
 	}
 }
 
-func TestQ28WithDenyPrivateTheProxyIsAskedOnlyForCheckedAddresses(t *testing.T) {
+func TestWithDenyPrivateTheProxyIsAskedOnlyForCheckedAddresses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		p := newTestProxy(t, r, func(w http.ResponseWriter, r *http.Request) bool {
@@ -184,7 +184,7 @@ func TestQ28WithDenyPrivateTheProxyIsAskedOnlyForCheckedAddresses(t *testing.T) 
 	})
 }
 
-func TestQ28OnlyTheListedDestinationsPassTheProxyBy(t *testing.T) {
+func TestOnlyTheListedDestinationsPassTheProxyBy(t *testing.T) {
 	p, err := ParseProxy("https://egress.example", []string{"Internal.example", ".corp", "10.0.0.0/8", "::1", "0.1"})
 	require.NoError(t, err)
 	require.Equal(t, "egress.example:443", p.Address())

@@ -31,7 +31,7 @@ func requireStructured(t *testing.T, change func(*event.Event)) {
 	require.Equal(t, binary.header.Get(HeaderID), got.header.Get(HeaderID))
 }
 
-func TestR01AnEventThatCarriesACloudEventIsStructured(t *testing.T) {
+func TestAnEventThatCarriesACloudEventIsStructured(t *testing.T) {
 	for _, contentType := range []string{
 		"application/cloudevents+json", "application/cloudevents-batch+json", " Application/CloudEvents+avro; v=1",
 	} {
@@ -39,7 +39,7 @@ func TestR01AnEventThatCarriesACloudEventIsStructured(t *testing.T) {
 	}
 }
 
-func TestR07AnEventWithLargeHeadersIsStructured(t *testing.T) {
+func TestAnEventWithLargeHeadersIsStructured(t *testing.T) {
 	requireStructured(t, func(e *event.Event) { e.Subject = strings.Repeat("注文", 680) })
 	for count, size := range map[int]int{45: 200, 64: 1} {
 		requireStructured(t, func(e *event.Event) {
@@ -50,7 +50,7 @@ func TestR07AnEventWithLargeHeadersIsStructured(t *testing.T) {
 	}
 }
 
-func TestR05AnAttemptIsOneRequest(t *testing.T) {
+func TestAnAttemptIsOneRequest(t *testing.T) {
 	large := `"` + strings.Repeat("x", oneWrite) + `"`
 	for _, name := range []string{"Idempotency-Key", "x-idempotency-key"} {
 		for _, data := range [][]string{{"1"}, {""}, {large, large}} {
@@ -69,7 +69,7 @@ func TestR05AnAttemptIsOneRequest(t *testing.T) {
 	}
 }
 
-func TestR17TheQueryOfAStoredURLIsEscaped(t *testing.T) {
+func TestTheQueryOfAStoredURLIsEscaped(t *testing.T) {
 	r := newReceiver(t)
 	got := make(chan string, 1)
 	r.response = func(_ http.ResponseWriter, req *http.Request) { got <- req.RequestURI }

@@ -88,7 +88,7 @@ func serveConnections(t *testing.T, serve func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
+func TestBytesBehindAnAnswerFailNoAttempt(t *testing.T) {
 	for _, response := range wholeResponses {
 		var requests atomic.Int64
 		address := serveConnections(t, func(c net.Conn) {
@@ -112,7 +112,7 @@ func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
 }
 
 // The later attempts end after the pool has been renewed.
-func TestB16AHangingHandshakeEndsWithTheTimeout(t *testing.T) {
+func TestAHangingHandshakeEndsWithTheTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const attempts = 4
 		closed := make(chan error, 2*attempts)
@@ -134,7 +134,7 @@ func TestB16AHangingHandshakeEndsWithTheTimeout(t *testing.T) {
 	})
 }
 
-func TestSec07AnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {
+func TestAnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {
 	t.Setenv("PENSTOCK_TEST_PATH", "path/secret+1")
 	t.Setenv("PENSTOCK_TEST_KEY", "bearer-secret-2")
 	t.Setenv("PENSTOCK_TEST_SIGN", "whsec_c2lnbmluZy1zZWNyZXQ=")
@@ -154,7 +154,7 @@ func TestSec07AnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {
 	}
 }
 
-func TestSec07AReasonNeverQuotesTheDestinationsCertificate(t *testing.T) {
+func TestAReasonNeverQuotesTheDestinationsCertificate(t *testing.T) {
 	t.Setenv("PENSTOCK_TEST_KEY", "bearer-secret")
 	public, private, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)

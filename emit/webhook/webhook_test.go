@@ -203,7 +203,7 @@ func TestStatusesBecomeClasses(t *testing.T) {
 	}
 }
 
-func TestS03RedirectsAreNotFollowed(t *testing.T) {
+func TestRedirectsAreNotFollowed(t *testing.T) {
 	other, r := newReceiver(t), newReceiver(t)
 	s := newSink(t, r.URL, secrets(secretOne), func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer x"} })
 	for _, status := range []int{301, 302, 303, 307, 308} {
@@ -215,7 +215,7 @@ func TestS03RedirectsAreNotFollowed(t *testing.T) {
 	require.Empty(t, other.all(), "nothing reached the other host")
 }
 
-func TestB14RetryAfterForms(t *testing.T) {
+func TestRetryAfterForms(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 678e6, time.UTC)
 	for name, c := range map[string]struct {
 		values []string
@@ -257,7 +257,7 @@ func TestRetryAfterOfAResponseIsReported(t *testing.T) {
 	require.InDelta(t, 7, res.RetryAfter.Seconds(), 1)
 }
 
-func TestB20NetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
+func TestNetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 	closed, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
 	require.NoError(t, err)
 	require.NoError(t, closed.Close())

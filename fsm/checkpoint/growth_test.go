@@ -143,7 +143,7 @@ func heap() int64 {
 	return int64(s.HeapAlloc)
 }
 
-// TestGrowthOfProducerIDs is the state machine's version of the log's "shows 9". The state has 10 million producer ids
+// The state has 10 million producer ids
 // and as many pending deliveries (fewer without PENSTOCK_FULL=1). The time per event must match the time at 100 000
 // ids, and a key must cost as much as dedup.go says. Checkpoint, snapshot and load must take bounded time. The test
 // prints the numbers. Both times are measured at a steady size, as with a full window or max_keys: each new id drops an

@@ -104,7 +104,7 @@ func resultOf(t *testing.T, text string, e event.Event) Result {
 	return f.Match(NewInput(e))
 }
 
-func TestQ27ANumberMeansItsValue(t *testing.T) {
+func TestANumberMeansItsValue(t *testing.T) {
 	for _, price := range []string{"60", "60.0", "6e1", "600E-1", "60.5", "1e30", "18446744073709551617"} {
 		r := resultOf(t, `data.price * data.quantity > 100`, order(`{"quantity":2,"price":`+price+`}`))
 		require.Equal(t, Match, r.Verdict, "%s: %s", price, r.Reason)
@@ -129,7 +129,7 @@ func TestQ27ANumberMeansItsValue(t *testing.T) {
 	}
 }
 
-func TestQ27OnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
+func TestOnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
 	e := order(`{"null":1,"none":null,"card":"4111","n":0,"list":[],"items":[{"a":null},{},{"a":2}]}`)
 	for _, text := range []string{
 		`data.absent > 1`, `data.none > 1`, `data.none != "a"`, `data.none`, `!data.none`, `data.none.a == 1`, `data.card.a == 1`,
@@ -166,7 +166,7 @@ func TestQ27OnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
 	}
 }
 
-func TestR20TheContentTypeDecidesWhatAFilterSees(t *testing.T) {
+func TestTheContentTypeDecidesWhatAFilterSees(t *testing.T) {
 	for _, c := range []struct {
 		contentType, data string
 		want              Verdict
@@ -196,7 +196,7 @@ func allocated(do func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-func TestSec09AFilterPaysBeforeItWorks(t *testing.T) {
+func TestAFilterPaysBeforeItWorks(t *testing.T) {
 	e := order(`{"a":[1],"n":1e300,"far":1e999999999,"s":"` + strings.Repeat("x", 100_000) + `"}`)
 	for _, text := range []string{
 		`[data.a]` + strings.Repeat(`.map(a,a+a+a+a+a+a+a+a)`, 14) + `.exists(a, 2 in a)`,
@@ -214,7 +214,7 @@ func TestSec09AFilterPaysBeforeItWorks(t *testing.T) {
 	}
 }
 
-func TestSec09AFilterPaysBeforeItIsCompiled(t *testing.T) {
+func TestAFilterPaysBeforeItIsCompiled(t *testing.T) {
 	for text, want := range map[string]string{
 		`[1]` + strings.Repeat(`.map(a,{{a:a}:{a:a}})`, 20) + ` == []`:                   "more than 100 parts",
 		fmt.Sprintf(`event.id.matches(r"%s")`, strings.Repeat(`\pL`, 400)):               "bytes of memory",
@@ -233,7 +233,7 @@ func TestSec09AFilterPaysBeforeItIsCompiled(t *testing.T) {
 	}
 }
 
-func TestQ27ANullItemHidesNoOtherAndOnlyAWholeNumberIsAnInt(t *testing.T) {
+func TestANullItemHidesNoOtherAndOnlyAWholeNumberIsAnInt(t *testing.T) {
 	e := order(`{"x":"a","y":null,"items":[{"sku":null},{"sku":"a"}],"whole":6e1,"part":1.5}`)
 	for text, want := range map[string]Verdict{
 		`"a" in [data.y, data.x]`:                               Match,

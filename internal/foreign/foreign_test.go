@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSec07NoFormOfASecretSurvives(t *testing.T) {
+func TestNoFormOfASecretSurvives(t *testing.T) {
 	const secret = `sk_live/4eC39+Hq<Lyj"WDarjtT1zdp7dc`
 	var s Scrubber
 	s.Add("[key]", secret)
@@ -66,7 +66,7 @@ func TestTextShowsOnlyWhereItIsAskedFor(t *testing.T) {
 	require.Equal(t, In(err), decoded)
 }
 
-func TestSec07ASecretIsFoundUnderTheEscapesOfCommonServers(t *testing.T) {
+func TestASecretIsFoundUnderTheEscapesOfCommonServers(t *testing.T) {
 	for secret, quoted := range map[string][]string{
 		"ab/cd+ef/gh+ij/kl":                  {`ab\/cd+ef\/gh+ij\/kl`, "ab&#x2F;cd&#x2B;ef&#x2F;gh&#x2B;ij&#x2F;kl", "ab&#47;cd&#43;ef&#47;gh&#43;ij&#47;kl"},
 		"pässwörter":                         {`p\u00e4ssw\u00f6rter`},

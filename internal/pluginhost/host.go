@@ -113,7 +113,7 @@ func (h *Host) environment() []string {
 }
 
 // noInstanceRole keeps the AWS SDKs from using the machine's own identity. Every admin could use it through a channel,
-// and it may reach the node's log. So it needs the same consent as credentials in the environment (Sec14).
+// and it may reach the node's log. So it needs the same consent as credentials in the environment.
 const noInstanceRole = "AWS_EC2_METADATA_DISABLED"
 
 func (h *Host) passes(variable string) bool {

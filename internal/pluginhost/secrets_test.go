@@ -25,7 +25,7 @@ func TestSecretsAreHiddenWhenQuotedOrWhenOneBeginsWithAnother(t *testing.T) {
 	}
 }
 
-func TestSec14APluginGetsTheInstanceRoleOnlyWithConsent(t *testing.T) {
+func TestAPluginGetsTheInstanceRoleOnlyWithConsent(t *testing.T) {
 	require.Contains(t, New(Config{}).environment(), "AWS_EC2_METADATA_DISABLED=true")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
 	require.NotContains(t, New(Config{}).environment(), "AWS_EC2_METADATA_DISABLED=false")

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestHole7OnlyAllowedRegularFilesAreRead(t *testing.T) {
+func TestOnlyAllowedRegularFilesAreRead(t *testing.T) {
 	top := t.TempDir()
 	t.Chdir(top)
 	for name, text := range map[string]string{
@@ -54,7 +54,7 @@ func TestHole7OnlyAllowedRegularFilesAreRead(t *testing.T) {
 	}
 }
 
-func TestHole7OnlyAllowedVariablesAreRead(t *testing.T) {
+func TestOnlyAllowedVariablesAreRead(t *testing.T) {
 	s := NewStore(Policy{Env: []string{"HOOK_*", "EXACT"}, Reserved: []string{"${env:HOOK_GOSSIP}"}})
 	for name, allowed := range map[string]bool{"HOOK_A": true, "EXACT": true, "EXACTLY": false, "HOME": false, "HOOK_GOSSIP": false} {
 		t.Setenv(name, "value")
@@ -66,7 +66,7 @@ func TestHole7OnlyAllowedVariablesAreRead(t *testing.T) {
 	require.ErrorContains(t, err, "emitters.secret_env")
 }
 
-func TestHole7ReferencesDoNotMultiplyOrNest(t *testing.T) {
+func TestReferencesDoNotMultiplyOrNest(t *testing.T) {
 	t.Setenv("LARGE", strings.Repeat("x", MaxBytes))
 	_, err := Resolve("${env:LARGE}${env:LARGE}")
 	require.ErrorIs(t, err, errTooLarge)
@@ -76,7 +76,7 @@ func TestHole7ReferencesDoNotMultiplyOrNest(t *testing.T) {
 	require.Equal(t, "a ${env:HOME}", value)
 }
 
-func TestHole7HangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
+func TestHangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(Policy{})
 		var started atomic.Int32

@@ -35,7 +35,7 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 	require.True(t, Use{Limit: limit, Used: used, Own: limit / 20}.Fits(1))
 }
 
-func TestSec03SixteenGreedyHoldersLeaveAThousandthForTheNext(t *testing.T) {
+func TestSixteenGreedyHoldersLeaveAThousandthForTheNext(t *testing.T) {
 	_, together := grab(0, 16)
 	var inTurn int64
 	for range 16 {

@@ -35,7 +35,7 @@ func checkSpec(keys string) error {
 	return c.Validate()
 }
 
-func TestSec09ASmallSpecTakesLittleMemory(t *testing.T) {
+func TestASmallSpecTakesLittleMemory(t *testing.T) {
 	long := strings.Repeat("k", 20_000)
 	patterns := func(n int, text string) string {
 		return `{"allOf":[` + items(n, `{"pattern":"`+text+`"}`) + `]}`
@@ -67,7 +67,7 @@ func TestSec09ASmallSpecTakesLittleMemory(t *testing.T) {
 	}
 }
 
-func TestSec09ASmallFileOfChannelsTakesLittleMemory(t *testing.T) {
+func TestASmallFileOfChannelsTakesLittleMemory(t *testing.T) {
 	aliases := "channels:\n- name: c\n  emitters:\n  - a0: &a0 [x,x,x,x,x,x,x,x]\n"
 	for i := 1; i < 8; i++ {
 		aliases += fmt.Sprintf("    a%d: &a%[1]d [%s]\n", i, items(8, fmt.Sprint("*a", i-1)))
@@ -83,7 +83,7 @@ func TestSec09ASmallFileOfChannelsTakesLittleMemory(t *testing.T) {
 	}
 }
 
-func TestSec09AnEventPaysBeforeItsTextIsCompiledAsAPattern(t *testing.T) {
+func TestAnEventPaysBeforeItsTextIsCompiledAsAPattern(t *testing.T) {
 	s, err := CompileSchema(RawJSON(`{"$schema":"http://json-schema.org/draft-07/schema#","format":"regex"}`))
 	require.NoError(t, err)
 	require.NoError(t, s.Check(t.Context(), `^\pL+$`))

@@ -56,7 +56,7 @@ func validPointer(s string) bool {
 }
 
 // DeriveID computes an event's id from fields of its data, so that every producer gets the same id for the
-// same values (L5). The id is 32 hex digits: a hash of the values at the JSON Pointers, in order.
+// same values. The id is 32 hex digits: a hash of the values at the JSON Pointers, in order.
 //
 //	SHA-256("penstock id 1" | { kind | length u64le | value } ...), first 16 bytes
 //	kind: s string, without its escapes; n number, as it is written; b true or false

@@ -253,8 +253,8 @@ func TestUnitsRoundTrip(t *testing.T) {
 	}
 }
 
-// Case B49: a bare number, an unknown unit and a negative duration are refused with the rule.
-func TestB49DurationsNeedAUnit(t *testing.T) {
+// A bare number, an unknown unit and a negative duration are refused with the rule.
+func TestDurationsNeedAUnit(t *testing.T) {
 	for in, want := range map[string]string{"30": "has no unit", "5seconds": "h, m, s, ms", "-1s": "is negative", "": "want numbers", "-30": "has no unit"} {
 		_, err := ParseDuration(in)
 		require.ErrorContains(t, err, want, in)

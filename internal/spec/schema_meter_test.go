@@ -147,7 +147,7 @@ func (c *expiring) Err() error {
 	return nil
 }
 
-func TestHole9ARunningCheckEndsWithItsRequest(t *testing.T) {
+func TestARunningCheckEndsWithItsRequest(t *testing.T) {
 	numbers := listOf(1000, strconv.Itoa)
 	for name, c := range map[string]struct{ schema, slow, valid string }{
 		"one match":       {`{"pattern":"([a-z0-9.-]{1,200}\\.){1,5}[a-z]{2,63}@"}`, `"` + strings.Repeat("ab.", 33_000) + `"`, `"a.bc@"`},
@@ -163,7 +163,7 @@ func TestHole9ARunningCheckEndsWithItsRequest(t *testing.T) {
 	}
 }
 
-func TestHole9TheWaitForASlotEndsWithTheRequest(t *testing.T) {
+func TestTheWaitForASlotEndsWithTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, slots := compiled(t, `{"items":{"type":"number"}}`), cores.New(1)
 		check := func(doc string) error {

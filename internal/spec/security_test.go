@@ -12,7 +12,7 @@ func validateEmitter(t *testing.T, fields string) error {
 	return c.Validate()
 }
 
-func TestHole14ReservedDirectoriesAreRejectedWhenApplied(t *testing.T) {
+func TestReservedDirectoriesAreRejectedWhenApplied(t *testing.T) {
 	for _, dir := range []string{".", "out/..", "wal", "./wal/x", "out/../snapshots", "dlq/", "doubt", "identity.tmp", "wal-new"} {
 		require.ErrorContains(t, validateEmitter(t, `"kind":"file","file":{"directory":"`+dir+`"}`), "reserved", dir)
 	}
@@ -22,7 +22,7 @@ func TestHole14ReservedDirectoriesAreRejectedWhenApplied(t *testing.T) {
 }
 
 // Validation errors end up in the audit trail.
-func TestHole17ErrorsDoNotQuoteTheURL(t *testing.T) {
+func TestErrorsDoNotQuoteTheURL(t *testing.T) {
 	for _, address := range []string{"ftp://x/?k=hush", "http://x/?k=hush#a", "http://x:0/hush", "http://${env:HOST}/hush", "http://x/hush?k=REDACTED"} {
 		err := validateEmitter(t, `"kind":"webhook","webhook":{"url":"`+address+`"}`)
 		require.ErrorContains(t, err, "webhook.url", address)

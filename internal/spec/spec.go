@@ -5,7 +5,7 @@
 // the same spec on every node. The package does not resolve secrets.
 package spec
 
-// Semantics is the delivery guarantee of a channel. It is required and has no default (L4).
+// Semantics is the delivery guarantee of a channel. It is required and has no default.
 type Semantics string
 
 // The three delivery guarantees (docs/reference/delivery-contract.md).

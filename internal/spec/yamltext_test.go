@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestR02TextFieldsKeepTheirSpelling(t *testing.T) {
+func TestTextFieldsKeepTheirSpelling(t *testing.T) {
 	for _, text := range []string{"1.10", "2.0", "074763617300", "01067", "0x1F", "1_000", "+1", "True", ".inf", ".NaN"} {
 		c := parseOne(t, strings.ReplaceAll(`
 channels:

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSec17AnIPv6NetworkIsOneAddress(t *testing.T) {
+func TestAnIPv6NetworkIsOneAddress(t *testing.T) {
 	for hostPort, want := range map[string]string{
 		"[2001:db8::1]:1": "2001:db8::/64", "[2001:db8::2:3:4:5]:2": "2001:db8::/64", "[2001:db8:0:1::1]:1": "2001:db8:0:1::/64",
 		"[fe80::1%eth0]:1": "fe80::/64", "192.0.2.1:1": "192.0.2.1", "[::ffff:192.0.2.1]:9": "192.0.2.1", "@": "unknown",
@@ -63,7 +63,7 @@ func flood(n int, d time.Duration, do func(i int) error, meanwhile func()) time.
 	return time.Duration(done.Load())
 }
 
-func TestSec01StrangersGetAnEighthOfTheCores(t *testing.T) {
+func TestStrangersGetAnEighthOfTheCores(t *testing.T) {
 	const n, d = 50, time.Second
 	body, kept := make([]byte, 16<<10), [n]*Account{}
 	for name, attack := range map[string]struct {
@@ -93,7 +93,7 @@ func TestSec01StrangersGetAnEighthOfTheCores(t *testing.T) {
 	}
 }
 
-func TestSec01CallersWithACredentialNeverUseTheBudgetUp(t *testing.T) {
+func TestCallersWithACredentialNeverUseTheBudgetUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBudget(1)
 		for range 2000 {
@@ -104,7 +104,7 @@ func TestSec01CallersWithACredentialNeverUseTheBudgetUp(t *testing.T) {
 	})
 }
 
-func TestSec01HonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
+func TestHonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
 	for name, test := range map[string]struct {
 		addresses int
 		from      string
@@ -134,7 +134,7 @@ func TestSec01HonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
 }
 
 // The budget of 10,000 cores never runs out, like that of a machine that is slower than the prices say.
-func TestSec01AHeartbeatDoesNotWaitBehindStrangersWhileTheBudgetHasSavings(t *testing.T) {
+func TestAHeartbeatDoesNotWaitBehindStrangersWhileTheBudgetHasSavings(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const connections, pipelined = 100, 200
 	b := NewBudget(10_000)
@@ -165,7 +165,7 @@ func TestSec01AHeartbeatDoesNotWaitBehindStrangersWhileTheBudgetHasSavings(t *te
 	require.Less(t, longest, int64(pipelined), "requests that were served while one heartbeat waited")
 }
 
-func TestSec05TheAdvanceOfAConnectionPaysOnlyForItsFirstRequest(t *testing.T) {
+func TestTheAdvanceOfAConnectionPaysOnlyForItsFirstRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBudget(1)
 		a := b.Open("192.0.2.1")

@@ -33,7 +33,7 @@ func (c *crowded) OpenFile(name string, flag int, perm fs.FileMode) (File, error
 	return c.FS.OpenFile(name, flag, perm)
 }
 
-func TestFilesAreOpenedThoughAllDescriptorsAreTaken(t *testing.T) { // R06
+func TestFilesAreOpenedThoughAllDescriptorsAreTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &crowded{FS: OS}
 		c.keeper = KeepDescriptors(c)

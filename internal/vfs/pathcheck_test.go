@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMovedOrReplacedFileIsReported(t *testing.T) { // F09
+func TestMovedOrReplacedFileIsReported(t *testing.T) {
 	for name, take := range map[string]func(path string) error{
 		"removed": os.Remove,
 		"renamed": func(path string) error { return os.Rename(path, path+".x") },

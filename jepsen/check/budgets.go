@@ -92,7 +92,7 @@ func timedAttempts(in Input) map[string][]destination.Attempt {
 const overrunAttempts = 3
 
 // followAttempts returns the latest time at which the ttl of an event may have begun. recorded is a time by which an
-// owner must have made an attempt and committed it. Until then, each new owner may begin the ttl again (H03). An owner
+// owner must have made an attempt and committed it. Until then, each new owner may begin the ttl again. An owner
 // may be new if the sender has changed, has ended, or has been silent for more than a step.
 //
 // overrun is the time at which one owner was still retrying after the ttl, or never. No fault excuses that.

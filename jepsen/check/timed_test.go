@@ -67,7 +67,7 @@ func (in *timed) judge(check func(Input, *facts) *Result) *Result {
 func at(index int) history.Ack     { return history.Ack{Position: fmt.Sprintf("%d.0", index)} }
 func repeat(index int) history.Ack { return history.Ack{DuplicateOf: fmt.Sprintf("%d.0", index)} }
 
-// F01 and F12: a window that had lost one of its sixteen parts was accepted as complete.
+// A window that had lost one of its sixteen parts was accepted as complete.
 func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 	const last, later = timedWindow - 1200*time.Millisecond, 24 * time.Second
 	cases := map[string]struct {
@@ -127,7 +127,7 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 	require.Equal(t, Unknown, newTimed().judge(checkWindows).Status, "a run without a timely resend proves nothing")
 }
 
-// F01: deliveries were given up within seconds after a jump of the cluster's time.
+// Deliveries were given up within seconds after a jump of the cluster's time.
 func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 	cases := map[string]struct {
 		id    string
@@ -176,7 +176,7 @@ func (in *timed) fault(kind string, from, to time.Duration) {
 }
 
 // The ttl is 30 s here. The event is written at 0 s.
-func TestH03TheTTLStartsWithTheFirstRecordedAttempt(t *testing.T) {
+func TestTheTTLStartsWithTheFirstRecordedAttempt(t *testing.T) {
 	const s, late = time.Second, "is no dead letter"
 	cases := map[string]struct {
 		plant func(*timed)
@@ -220,7 +220,7 @@ func TestH03TheTTLStartsWithTheFirstRecordedAttempt(t *testing.T) {
 	}
 }
 
-// F01: the cluster's time began in 1970 when the first leader heard from no majority, and jumped at a later change of
+// The cluster's time began in 1970 when the first leader heard from no majority, and jumped at a later change of
 // leader.
 func TestClusterTimeFollowsTheHarnessClock(t *testing.T) {
 	cases := map[string]struct {

@@ -246,7 +246,7 @@ func (v *Volume) Fill() (left int64, err error) {
 	return v.Free()
 }
 
-// Unfill gives the space back for good: a power cut does not bring the filler back (H02).
+// Unfill gives the space back for good: a power cut does not bring the filler back.
 func (v *Volume) Unfill() error {
 	err := os.Remove(filepath.Join(v.Mount, filler))
 	if errors.Is(err, os.ErrNotExist) {

@@ -95,7 +95,7 @@ func TestAVolumeIsRemovedAfterAnInterruption(t *testing.T) {
 	require.NotContains(t, out, v.image, device)
 }
 
-func TestH02APowerCutDoesNotFillTheDiskAgain(t *testing.T) {
+func TestAPowerCutDoesNotFillTheDiskAgain(t *testing.T) {
 	systems.Only(t)
 	for _, fs := range []string{"ext4", "xfs"} {
 		t.Run(fs, func(t *testing.T) {

@@ -125,7 +125,7 @@ func (o *Options) complete() error {
 	return errors.Join(errs...)
 }
 
-// EnoughTime returns Time, or more if its plan would leave out a kind of fault. Such a run could only be INVALID (H03).
+// EnoughTime returns Time, or more if its plan would leave out a kind of fault. Such a run could only be INVALID.
 func (o Options) EnoughTime() time.Duration {
 	if o.Bucket.On || o.Compose != "" || len(o.Endpoints) > 0 { // they have few kinds, and other ones
 		return o.Time

@@ -288,7 +288,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	s.call("PUT", "/v1/channels/orders?discard=1&reason=gone", `{"semantics":"at-least-once","order":"none"}`, as("admin")).ok(nil)
 	require.Equal(t, "discarding: gone, discarded: emitter f has 2 pending, 0 dead and 0 poison deliveries", tr.take()[2], "the record names the discarded deliveries")
 	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none"}`, as("admin")).ok(nil)
-	require.Empty(t, tr.take(), "F04: nothing changed")
+	require.Empty(t, tr.take(), "nothing changed")
 	s.call("DELETE", "/v1/channels/orders", "", as("admin")).ok(nil)
 	tr.take()
 	acts := s.Acts()

@@ -21,7 +21,7 @@ import (
 )
 
 // An operator tries to bury an act: first with flood.json, which changes nothing, and then with real acts.
-func TestHole5AnOperatorCannotFloodOutAnAct(t *testing.T) {
+func TestAnOperatorCannotFloodOutAnAct(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.DeadLetters("n2", 1)
@@ -85,7 +85,7 @@ func (s *surface) stall(from, method, path, body string) {
 }
 
 // This is slowread.py, from the honest client's own address and from two others.
-func TestHole8SlowReadersLockNoReaderOut(t *testing.T) {
+func TestSlowReadersLockNoReaderOut(t *testing.T) {
 	for _, path := range []string{ordersPath, "/v1/dlq", "/v1/audit", "/v1/channels", "/v1/channels/orders/offsets", "/metrics",
 		"/v1/jobs", "/v1/events/a", "/v1/channels/orders/ledger", "/v1/channels/orders/sources"} {
 		for _, from := range [][]string{{"127.0.0.1"}, {"127.0.0.2", "127.0.0.3"}} {
@@ -104,7 +104,7 @@ func TestHole8SlowReadersLockNoReaderOut(t *testing.T) {
 	}
 }
 
-func TestHole8ASlowReaderStaysWhileItsSlotIsNotNeeded(t *testing.T) {
+func TestASlowReaderStaysWhileItsSlotIsNotNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -115,7 +115,7 @@ func TestHole8ASlowReaderStaysWhileItsSlotIsNotNeeded(t *testing.T) {
 	})
 }
 
-func TestHole8SlowReadersLockNoProducerOut(t *testing.T) {
+func TestSlowReadersLockNoProducerOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t, func(c *limits) { c.InFlight = 4 })
 		s.Put(orders())
@@ -127,7 +127,7 @@ func TestHole8SlowReadersLockNoProducerOut(t *testing.T) {
 	})
 }
 
-func TestHole13ProfilesNeedTheAdminRole(t *testing.T) {
+func TestProfilesNeedTheAdminRole(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	for _, path := range []string{"", "goroutine?debug=2", "cmdline", "profile", "trace"} {
 		for token, want := range map[string]int{"": 401, tokens["viewer"]: 403, tokens["operator"]: 403, tokens["admin"]: 200} {
@@ -142,7 +142,7 @@ func TestHole13ProfilesNeedTheAdminRole(t *testing.T) {
 	}
 }
 
-func TestHole16OnlyViewersLearnWhyANodeIsNotReady(t *testing.T) {
+func TestOnlyViewersLearnWhyANodeIsNotReady(t *testing.T) {
 	reason := func(s *surface, header string) string {
 		s.api.deps.Ready = func() error { return errors.New("waiting for n2 at 192.0.2.7:7072") }
 		return s.call("GET", "/readyz", "", header).problem(503, "not-ready").Detail

@@ -45,7 +45,7 @@ func checkReason(reason string, limit int) *problem {
 
 // audited runs do between the act's intent and its outcome (P9). detail is recorded if do succeeds.
 //
-// An act that changes nothing must write nothing (F04), so callers check that first with a linearizable read.
+// An act that changes nothing must write nothing, so callers check that first with a linearizable read.
 // If a concurrent change lands after that read, the act counts as having come first.
 func (a *backend) audited(ctx context.Context, act audit.Act, detail string, do func() *problem) (prob *problem) {
 	if err := act.CheckChanges(); err != nil {

@@ -9,7 +9,7 @@ import (
 	"penstock/node/audit"
 )
 
-func TestSec10ExactlyTheRoutesOfAdminsMayUseTheirReserve(t *testing.T) {
+func TestExactlyTheRoutesOfAdminsMayUseTheirReserve(t *testing.T) {
 	for _, r := range newSurface(t).api.table() {
 		if r.action != "" {
 			require.Equal(t, reflect.DeepEqual(r.need.Any, needAdmin.Any), audit.AdminAction(r.action), r.pattern)

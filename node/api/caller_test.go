@@ -27,7 +27,7 @@ func (s *surface) withEntries(entries map[string]string) map[string]string {
 	return headers
 }
 
-func TestHole6AProducerCannotSilenceAnother(t *testing.T) {
+func TestAProducerCannotSilenceAnother(t *testing.T) {
 	const plain, erp = "Content-Type: application/x-ndjson", "Penstock-Source: erp/eu"
 	const offset = ordersPath + "?source=erp/eu&partition=p&offset=30:3"
 	s := newSurface(t)

@@ -12,7 +12,7 @@ func (s *surface) putWebhook(fields string) answer {
 	return s.call("PUT", "/v1/channels/c", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"webhook","webhook":{`+fields+`}}]}`)
 }
 
-func TestHole17ViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
+func TestViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
 	s := newSurface(t)
 	s.putWebhook(`"url":"https://x.example/in?k=hush&hush&hush==","headers":{"X-Auth":"hush","X-Ref":"${env:A}"}`).ok(nil)
 	for _, path := range []string{"/v1/channels", "/v1/channels/c"} {
@@ -26,4 +26,3 @@ func TestHole17ViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
 	require.Equal(t, 4, strings.Count(string(stored.Spec.Canonical()), "hush"), "the emitter keeps the real values")
 	s.putWebhook(`"url":"https://x.example/","headers":{"X-Auth":"REDACTED"}`).problem(400, "bad-request") // another URL
 }
-

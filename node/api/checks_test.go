@@ -73,7 +73,7 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	require.Equal(t, want, got.Events[0].ID, "the id follows the spec at the time of the commit")
 }
 
-func TestMissingIDsAreDerivedFromTheData(t *testing.T) { // L5
+func TestMissingIDsAreDerivedFromTheData(t *testing.T) {
 	s := newSurface(t)
 	c := orders()
 	c.Semantics, c.Dedup.Window, c.IDFrom = spec.ExactlyOnce, spec.Duration(7200e9), []string{"/order", "/version"}

@@ -27,7 +27,7 @@ func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// probe answers the GET or HEAD with which some senders test a URL (Q34). It tells no more than an unsigned POST.
+// probe answers the GET or HEAD with which some senders test a URL. It tells no more than an unsigned POST.
 func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()

@@ -21,7 +21,7 @@ import (
 	"penstock/internal/stranger"
 )
 
-func TestSec05StrangersShareOneCatchUpASecond(t *testing.T) {
+func TestStrangersShareOneCatchUpASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		for i := range 300 {
@@ -37,7 +37,7 @@ func TestSec05StrangersShareOneCatchUpASecond(t *testing.T) {
 	})
 }
 
-func TestSec17InboundWebhooksOfOneIPv6NetworkHaveOneShare(t *testing.T) {
+func TestInboundWebhooksOfOneIPv6NetworkHaveOneShare(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
 	for room := true; room; {
@@ -48,7 +48,7 @@ func TestSec17InboundWebhooksOfOneIPv6NetworkHaveOneShare(t *testing.T) {
 	s.call("POST", inboundPath, "{}", jsonType, signature, "RemoteAddr: [2001:db8:0:1::7]:1").ok(nil)
 }
 
-func TestSec11TheBordersOfASignedTextCannotBeMoved(t *testing.T) {
+func TestTheBordersOfASignedTextCannotBeMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeStandard}, "whsec_a2V5")
@@ -71,7 +71,7 @@ func TestSec11TheBordersOfASignedTextCannotBeMoved(t *testing.T) {
 	})
 }
 
-func TestSec11AnotherContentTypeDoesNotMakeAReplayNew(t *testing.T) {
+func TestAnotherContentTypeDoesNotMakeAReplayNew(t *testing.T) {
 	for name, test := range map[string]struct {
 		idFrom   []string
 		selector spec.Selector
@@ -101,7 +101,7 @@ func TestSec11AnotherContentTypeDoesNotMakeAReplayNew(t *testing.T) {
 	}
 }
 
-func TestSec11AReplayCannotChooseAnotherBoundary(t *testing.T) {
+func TestAReplayCannotChooseAnotherBoundary(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub, ID: spec.Selector{Field: "/id"}}, "x")
 	part := func(boundary, name, value string) string {
@@ -124,13 +124,13 @@ func (s *surface) applyStripe(inbound, more string) []string {
 	return applied.Warnings
 }
 
-func TestSec11AToleranceBeyondTheDedupWindowGetsAWarning(t *testing.T) {
+func TestAToleranceBeyondTheDedupWindowGetsAWarning(t *testing.T) {
 	s := newSurface(t)
 	require.Empty(t, s.applyStripe(`,"tolerance":"24h"`, ""))
 	require.Contains(t, fmt.Sprint(s.applyStripe(`,"tolerance":"1h"`, `,"dedup":{"window":"90m"}`)), "twice inbound.tolerance")
 }
 
-func TestQ24TheDefaultWindowCoversTheSendersRepeats(t *testing.T) {
+func TestTheDefaultWindowCoversTheSendersRepeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		require.Empty(t, s.applyStripe("", `,"dedup":{"max_keys":1000}`))
@@ -152,7 +152,7 @@ type paidInput struct{ account *stranger.Account }
 
 func (p paidInput) Read([]byte) (int, error) { return 0, p.account.Received(make([]byte, 16<<20)) }
 
-func TestSec20AnEvictedUploadStopsWaitingForItsTurn(t *testing.T) {
+func TestAnEvictedUploadStopsWaitingForItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t, func(c *limits) { c.InFlight = 4 })
 		s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestQ34ASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
+func TestASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
 	formats := map[string]func(time.Time) string{
 		spec.TimestampSeconds:      func(at time.Time) string { return fmt.Sprint(at.Unix()) },
 		spec.TimestampMilliseconds: func(at time.Time) string { return fmt.Sprint(at.UnixMilli()) },
@@ -46,7 +46,7 @@ func TestQ34ASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
 	}
 }
 
-func TestQ34ACompressedWebhookMayBeSignedInEitherForm(t *testing.T) {
+func TestACompressedWebhookMayBeSignedInEitherForm(t *testing.T) {
 	s := newSurface(t, func(l *limits) { l.Limits.BodyBytes = 100_000 })
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "secret")
 	send := func(wire, signed string) answer {
@@ -63,7 +63,7 @@ func TestQ34ACompressedWebhookMayBeSignedInEitherForm(t *testing.T) {
 	require.Zero(t, int64(requests)+reserved)
 }
 
-func TestQ34AProbeGetsSuccessOnlyWhereWebhooksAreTaken(t *testing.T) {
+func TestAProbeGetsSuccessOnlyWhereWebhooksAreTaken(t *testing.T) {
 	s, _, _ := guarded(t)
 	s.Put(orders())
 	require.Equal(t, s.get("/v1/channels/none/inbound").problem(404, "no-such-channel"), s.get(inboundPath).problem(404, "no-such-channel"))

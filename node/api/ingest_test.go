@@ -31,7 +31,7 @@ import (
 
 const ordersPath = "/v1/channels/orders/events"
 
-// Each result of a proposal has a distinct answer, which says whether it was committed (P7, B43).
+// Each result of a proposal has a distinct answer, which says whether it was committed (P7).
 func TestEveryOutcomeOfAProposalHasItsOwnAnswer(t *testing.T) {
 	no, unknown := cluster.NotCommitted, cluster.Unknown
 	for _, c := range []struct {

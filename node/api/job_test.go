@@ -95,7 +95,7 @@ func TestCopyByIDNeedsATarget(t *testing.T) {
 	require.Equal(t, 400, code)
 }
 
-func TestSec02TheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
+func TestTheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	id := s.DeadLetters("n2", 1)[0]
 	for path, body := range map[string]string{

@@ -72,7 +72,7 @@ func (s *surface) putOffsets(n int) {
 	s.Commit(all...)
 }
 
-func TestSec19ALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
+func TestALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const n = 300
 		s := newSurface(t)
@@ -114,7 +114,7 @@ func TestAReaderOfAListInPartsMustKeepTheSameSpeed(t *testing.T) {
 	})
 }
 
-func TestSec19FewLargeAnswersOfARouteAreInMemory(t *testing.T) {
+func TestFewLargeAnswersOfARouteAreInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		built, large := make(chan struct{}, 100), make([]byte, slowPart+1)

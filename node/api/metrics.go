@@ -14,7 +14,7 @@ import (
 )
 
 // metrics are the API's metrics. Labels come from the route table, status codes and the channels' specs,
-// never from a request (B51).
+// never from a request.
 type metrics struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec

@@ -18,7 +18,7 @@ func (s *surface) recreate(id string) {
 }
 
 // A reader that waited on the old channel skipped the first events of the new one.
-func TestR12AWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
+func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())

@@ -103,7 +103,7 @@ func recorderOf(w http.ResponseWriter) *statusRecorder {
 	}
 }
 
-// refusals counts refused requests. Only an existing channel has series, so a stranger cannot add any (B51). It is
+// refusals counts refused requests. Only an existing channel has series, so a stranger cannot add any. It is
 // safe for concurrent use.
 type refusals struct {
 	exists func(channel string) bool

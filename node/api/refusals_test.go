@@ -30,7 +30,7 @@ func (s *surface) refused() map[string]float64 {
 	return counts
 }
 
-func TestB51RefusalsAreCountedByChannelAndAStrangerAddsNoSeries(t *testing.T) {
+func TestRefusalsAreCountedByChannelAndAStrangerAddsNoSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
 		var log bytes.Buffer

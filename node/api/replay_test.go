@@ -65,7 +65,7 @@ func TestEveryActHonoursTheClientsTimeout(t *testing.T) {
 	})
 }
 
-func TestRefusedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // B25, P9
+func TestRefusedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // P9
 	s := newSurface(t)
 	ids := s.DeadLetters("n1", 1)
 	many, err := json.Marshal(make([]string, 51))
@@ -118,7 +118,7 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	code, _ = s.post("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`)
 	require.Equal(t, 504, code)
 
-	// F10: after a failed read, the node does not wait again for the intent.
+	// After a failed read, the node does not wait again for the intent.
 	s.BeforePropose, s.ReadIndexError = nil, errors.New("no leader within 3s")
 	before := s.Applied()
 	for path, body := range map[string]string{
@@ -131,8 +131,8 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	require.Equal(t, before, s.Applied())
 }
 
-// F04: an act that changes nothing gets the usual answer, and writes neither a command nor an audit record.
-func TestF04AnActThatChangesNothingWritesNothing(t *testing.T) {
+// An act that changes nothing gets the usual answer, and writes neither a command nor an audit record.
+func TestAnActThatChangesNothingWritesNothing(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	nobody := `{"ids":["` + strings.Repeat("0", len(ids[0])) + `"],"reason":"r"}`

@@ -171,7 +171,7 @@ func TestLedgerBalances(t *testing.T) {
 	s.get("/v1/channels/none/ledger").problem(404, "no-such-channel")
 }
 
-// Labels come from the route table, never from a request (B51).
+// Labels come from the route table, never from a request.
 func TestMetricsHaveBoundedLabels(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -199,7 +199,7 @@ func (h *headerOnly) Header() http.Header         { return h.header }
 func (h *headerOnly) Write(b []byte) (int, error) { return len(b), nil }
 func (h *headerOnly) WriteHeader(int)             {}
 
-func TestSec09AStuckWorkerFailsTheHealthCheck(t *testing.T) {
+func TestAStuckWorkerFailsTheHealthCheck(t *testing.T) {
 	s, _, _ := guarded(t)
 	s.api.deps.Alive = func() error { return errors.New("a filter of channel secret is stuck") }
 	require.NotContains(t, s.get("/healthz").problem(503, "not-ready").Detail, "secret")

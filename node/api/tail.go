@@ -112,7 +112,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	}
 }
 
-// noteMissing tells the client if its page has skipped events of the channel that retention still keeps (F16).
+// noteMissing tells the client if its page has skipped events of the channel that retention still keeps.
 func (a tailAPI) noteMissing(h http.Header, channelIndex, from, first uint64) {
 	m := a.deps.Machine
 	if from = max(from, m.Horizon(), 1); from < first && m.SeqFrom(channelIndex, from) < m.SeqFrom(channelIndex, first) {

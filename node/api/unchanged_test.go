@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// F04: putting an unchanged spec or deleting a missing channel gets the usual answer. Neither writes a command or a
+// Putting an unchanged spec or deleting a missing channel gets the usual answer. Neither writes a command or a
 // record.
-func TestF04UnchangedChannelIsNotWritten(t *testing.T) {
+func TestUnchangedChannelIsNotWritten(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
 	s.api.deps.Audit = tr
@@ -38,8 +38,8 @@ func TestF04UnchangedChannelIsNotWritten(t *testing.T) {
 	require.Empty(t, tr.take())
 }
 
-// F04: a source offset at or below the channel's offset writes no entry.
-func TestF04ASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
+// A source offset at or below the channel's offset writes no entry.
+func TestASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	for _, x := range []struct {
@@ -55,8 +55,8 @@ func TestF04ASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	require.Equal(t, before+1, s.Applied(), "events are written even with a known offset")
 }
 
-// F10: a refused read suggests ?stale=1 only on routes that accept it.
-func TestF10ARefusedReadSaysThatStaleHelps(t *testing.T) {
+// A refused read suggests ?stale=1 only on routes that accept it.
+func TestARefusedReadSaysThatStaleHelps(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	s.ReadIndexError = errors.New("no leader within 3s")

@@ -45,7 +45,7 @@ func flood(t *testing.T, act Act, nodes ...*Trail) int {
 	return 0
 }
 
-func TestHole5NoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
+func TestNoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
 	b := testbed.New(t)
 	n1, n2 := newTrail(b), newTrail(b)
 	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "dlq.replay", Reason: "evil deed"}, succeed))
@@ -76,7 +76,7 @@ func write(b *testbed.Bed, n int, actor, action, result string) {
 	b.Commit(all...)
 }
 
-func TestSec10NoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
+func TestNoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	for _, actor := range []string{"eve", "mallory"} {
@@ -97,7 +97,7 @@ func TestSec10NoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root2", Action: "cluster.remove"}, succeed), "admins share their reserve")
 }
 
-func TestSec10DropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
+func TestDropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	write(b, int(common.records/4), "producer", "channel.put", fsm.AuditRejected)
@@ -107,7 +107,7 @@ func TestSec10DropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "emitter.pause"}, succeed))
 }
 
-func TestSec10UnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
+func TestUnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	for i := range 6 * maxUnfinished {
@@ -117,7 +117,7 @@ func TestSec10UnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, succeed))
 }
 
-func TestHole5RefusalsOfManyActorsShareOneAccount(t *testing.T) {
+func TestRefusalsOfManyActorsShareOneAccount(t *testing.T) {
 	b := testbed.New(t)
 	for i := range common.records / 4 {
 		id := [16]byte{1, byte(i), byte(i >> 8)}
@@ -130,7 +130,7 @@ func TestHole5RefusalsOfManyActorsShareOneAccount(t *testing.T) {
 }
 
 // A client with a very short ?timeout= leaves intents behind that may or may not be committed.
-func TestHole5IntentsWithAnUnknownResultAreCharged(t *testing.T) {
+func TestIntentsWithAnUnknownResultAreCharged(t *testing.T) {
 	for outcome, want := range map[cluster.Outcome]error{cluster.Unknown: ErrQuota, cluster.NotCommitted: nil} {
 		b := testbed.New(t)
 		trail, act := newTrail(b), Act{Actor: "eve", Action: "emitter.pause"}
@@ -145,7 +145,7 @@ func TestHole5IntentsWithAnUnknownResultAreCharged(t *testing.T) {
 	}
 }
 
-func TestHole5RotatedFilesAreDeletedByAgeOnly(t *testing.T) {
+func TestRotatedFilesAreDeletedByAgeOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &Mirror{FS: vfs.OS, Path: filepath.Join(t.TempDir(), "audit.jsonl")}
 		require.NoError(t, m.append([]byte("evil deed\n")))

@@ -72,7 +72,7 @@ type Resolver interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
 
-// resolveTimeout keeps a start with a wrong name under 3 s (B49).
+// resolveTimeout keeps a start with a wrong name under 3 s.
 const resolveTimeout = 2 * time.Second
 
 // CheckNames resolves the node's advertised names. It skips the seeds, because they may start later.

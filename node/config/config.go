@@ -1,6 +1,5 @@
 // Package config loads and validates the configuration of one node. Flags override PENSTOCK_SECTION_KEY
-// variables, which override the file. A wrong setting is reported before the node creates anything on disk
-// (case B49).
+// variables, which override the file. A wrong setting is reported before the node creates anything on disk.
 //
 // Each error is one line with the origin (file:line:column, variable or flag), the key, the value and the
 // allowed values. The package opens no listener and writes no file. Its only network access is the lookup of

@@ -90,7 +90,7 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 
 // Each bad setting fails at once, and nothing is created. The error is one line with the place, the key, the value and
 // the allowed values.
-func TestB49BadSettingsAreNamed(t *testing.T) {
+func TestBadSettingsAreNamed(t *testing.T) {
 	at := func(line string) string { return strings.Replace(good, "  id: n1\n", "  id: n1\n"+line, 1) }
 	in := func(section, line string) string { return good + section + ":\n  " + line + "\n" }
 	timers := func(line string) string { return good + "  " + line + "\n" }
@@ -178,7 +178,7 @@ func TestB49BadSettingsAreNamed(t *testing.T) {
 	}
 }
 
-func TestB49LegalButUnusualSettingsWarn(t *testing.T) {
+func TestLegalButUnusualSettingsWarn(t *testing.T) {
 	c, err := Load(write(t, strings.Replace(good, `, "127.0.0.1:7092"`, "", 1)), nil, nil)
 	require.NoError(t, err)
 	require.Len(t, c.Warnings(), 1)

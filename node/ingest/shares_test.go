@@ -15,7 +15,7 @@ import (
 	"penstock/wal"
 )
 
-func TestSec03OnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
+func TestOnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
 	s, bed, _ := newService(t)
 	put := func(name string) fsm.ChannelInfo {
 		return bed.Put(spec.Channel{
@@ -58,7 +58,7 @@ func noData() []event.Event {
 	return []event.Event{{ID: "a", Source: "/s", Type: "t", Subject: subject.String()}}
 }
 
-func TestSec21RequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {
+func TestRequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {
 	for name, change := range map[string]func(*event.RequestHeader, *[]event.Event){
 		"duplicates": func(*event.RequestHeader, *[]event.Event) {},
 		"refused":    func(h *event.RequestHeader, _ *[]event.Event) { h.SpecVersion++ },
@@ -83,7 +83,7 @@ func TestSec21RequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {
 	}
 }
 
-func TestSec21RequestsInFlightCannotTakeTheReserve(t *testing.T) {
+func TestRequestsInFlightCannotTakeTheReserve(t *testing.T) {
 	s, bed, honest := newService(t)
 	evil := bed.Put(spec.Channel{Name: "evil", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
 	s.deps.Log = usedLog(900 << 10)
@@ -105,7 +105,7 @@ func TestSec21RequestsInFlightCannotTakeTheReserve(t *testing.T) {
 	require.Empty(t, s.inFlight.byChannel)
 }
 
-func TestF14ARequestCountsTheBufferThatItsEventsKeep(t *testing.T) {
+func TestARequestCountsTheBufferThatItsEventsKeep(t *testing.T) {
 	a := newAdmission()
 	a.resize(10, 64<<20)
 	r, _ := a.Enter("eve")

@@ -2,7 +2,7 @@ package payload
 
 import "testing"
 
-func TestQ22NoFieldOfAFormVanishes(t *testing.T) {
+func TestNoFieldOfAFormVanishes(t *testing.T) {
 	for form, want := range map[string]string{
 		"b=1&a=x;y":               `{"a":"x;y","b":"1"}`,
 		"b=%4&a=100%":             `{"a":"100%","b":"%4"}`,
@@ -16,7 +16,7 @@ func TestQ22NoFieldOfAFormVanishes(t *testing.T) {
 	}
 }
 
-func TestQ08FieldsOfAFormHaveNoNeedlessEscapes(t *testing.T) {
+func TestFieldsOfAFormHaveNoNeedlessEscapes(t *testing.T) {
 	if got, err := JSON(Form, []byte("a=%3Cb%3E%26")); err != nil || string(got) != `{"a":"<b>&"}` {
 		t.Fatalf("got %s, %v", got, err)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // Prometheus shares the nodes' network, so the node ports must require credentials that it does not have.
-func TestHole15PrometheusIsNoNodeAndEveryContainerIsConfined(t *testing.T) {
+func TestPrometheusIsNoNodeAndEveryContainerIsConfined(t *testing.T) {
 	load := func(path string, v any) {
 		b, err := os.ReadFile(path)
 		require.NoError(t, err)

@@ -156,7 +156,7 @@ func (a *abuse) raw(t *testing.T, addr string, send ...[]byte) string {
 }
 
 // TestAbuse covers rows 1, 3, 7, 8, 9, 10, 14, 16, 17 and 18 of the vulnerabilities of our peers. An attacker tries
-// each from another address while an honest producer works. TestB53 also covers compression bombs.
+// each from another address while an honest producer works. bomb_test.go has more compression bombs.
 func TestAbuse(t *testing.T) {
 	systems.Only(t)
 	g, k := startGuarded(t, options{}, oneOfEach)

@@ -177,7 +177,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	owner.awaitGauge("penstock_emit_parked", 0)
 }
 
-func TestR10RetryAfterSurvivesChangePauseMoveAndRestart(t *testing.T) {
+func TestRetryAfterSurvivesChangePauseMoveAndRestart(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	var refused atomic.Bool

@@ -140,7 +140,7 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 	t.Logf("%d events, %d dead letters, %d taken more than once", sent, len(letterOf), repeats)
 }
 
-// L1: events that miss the receiver count as lost, and none is attempted twice.
+// Events that miss the receiver count as lost, and none is attempted twice.
 func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 	t.Parallel()
 	m := &flaky{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}

@@ -53,7 +53,7 @@ func statusOf(r apitype.ActResult) map[string]string {
 	return m
 }
 
-// K18 to K21, through nodes that do not own the emitter. A request with 51 ids is refused, and the rejection is
+// All requests go through nodes that do not own the emitter. A request with 51 ids is refused, and the rejection is
 // audited. Unknown, repeated, resolved and foreign ids each get an answer. Two concurrent operators deliver once. A
 // discard moves dead to discarded, --to sends to another emitter, and a paused emitter sends nothing.
 func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
@@ -295,7 +295,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	})
 }
 
-// K16: records at and above max_retries are still listed after ten scans. They are not sent again, even after a
+// Records at and above max_retries are still listed after ten scans. They are not sent again, even after a
 // restart, but a manual replay works. Poison gets no attempt, even after a failover.
 func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	systems.Only(t)

@@ -104,9 +104,9 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	})
 }
 
-// B21 through a node. At max_bytes the node discards the oldest dead letters, and audits each discard. The gauge agrees
+// At max_bytes the node discards the oldest dead letters, and audits each discard. The gauge agrees
 // with du, and an operator can make room by removing a file.
-func TestB21DropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
+func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest", "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}})
 	ctx := context.Background()

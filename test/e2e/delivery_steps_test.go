@@ -192,7 +192,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	t.Logf("%d events, %d were dead letters, %d taken more than once", s.sent, len(s.letters), repeats)
 }
 
-// L1: the owner dies before the only attempt, after it, and after the commit of its outcome. No event is attempted
+// The owner dies before the only attempt, after it, and after the commit of its outcome. No event is attempted
 // twice or becomes a dead letter. An event counts as lost if it has no success outcome. That includes every event that
 // missed the receiver.
 func TestAtMostOnceAttemptsNothingTwiceWhateverTheStep(t *testing.T) {

@@ -56,10 +56,10 @@ func (p *process) freeUp() {
 	require.NoError(p.g.t, os.Remove(filepath.Join(p.dir, "filler")))
 }
 
-// B35: the disks of all nodes are completely full. Events are refused with 507 before anything fails. Outcomes are
+// The disks of all nodes are completely full. Events are refused with 507 before anything fails. Outcomes are
 // still committed, and killed nodes start again. With free space the cluster recovers without manual repair. No
 // acknowledged event is lost.
-func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
+func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	systems.Only(t)
 	g := newGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "8MiB"})
 	for _, p := range g.nodes {

@@ -145,7 +145,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 
 // A second live node with a taken id is refused, and exits with a clear error. The first keeps running. A killed or
 // stopped node that returns at a new address is accepted at once.
-func TestB41TwoNodesUnderOneID(t *testing.T) {
+func TestTwoNodesCannotShareOneID(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})

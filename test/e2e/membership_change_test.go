@@ -107,7 +107,7 @@ func clusterOf(t *testing.T, p *process) apitype.Cluster {
 
 // The removal is requested on the leader itself and on a follower. The removed node refuses requests and delivers
 // nothing more. Later it returns as a member.
-func TestB40RemovedLeaderHandsOverFirst(t *testing.T) {
+func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 4})
@@ -155,7 +155,7 @@ func TestB40RemovedLeaderHandsOverFirst(t *testing.T) {
 }
 
 // The restored node has never seen n4 as a member, so only the replicated state tells it.
-func TestSec04ARestoredClusterRefusesARemovedNodeUntilItJoins(t *testing.T) {
+func TestARestoredClusterRefusesARemovedNodeUntilItJoins(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	old := startGroup(t, options{nodes: 4})

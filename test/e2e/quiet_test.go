@@ -42,8 +42,8 @@ func (g *group) awaitQuiet() map[string]float64 {
 	return before
 }
 
-// F04: polls of an idle cluster, requests for missing things and changes without effect write nothing to any log. F10:
-// without a majority they are refused as quickly as a write, and the answer to a read names the remedy.
+// Polls of an idle cluster, requests for missing things and changes without effect write nothing to any log.
+// Without a majority they are refused as quickly as a write, and the answer to a read names the remedy.
 func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	systems.Only(t)
 	b := bury(t, 1)
@@ -65,7 +65,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		{"POST", "/v1/cluster/transfer", `{"to":"` + leader + `"}`, 200},
 		{"POST", "/v1/cluster/members", `{"id":"n2","suffrage":"voter"}`, 409},
 	}
-	t.Run("F04", func(t *testing.T) {
+	t.Run("with a majority", func(t *testing.T) {
 		before := b.awaitQuiet()
 		var wg sync.WaitGroup
 		for _, p := range b.nodes {
@@ -106,7 +106,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		wg.Wait()
 		require.Equal(t, before, b.logOf())
 	})
-	t.Run("F10", func(t *testing.T) {
+	t.Run("without a majority", func(t *testing.T) {
 		for _, p := range b.nodes[1:] {
 			p.kill()
 		}

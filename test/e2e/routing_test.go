@@ -89,7 +89,7 @@ func TestAFilterSelectsEventsAndKeepsTooCostlyOnesAsPoison(t *testing.T) {
 	require.Equal(t, map[string]bool{"wanted": true, "costly": true}, hook.takenIDs(t))
 }
 
-func TestR23AnEmitterIsReplacedWhileEventsArrive(t *testing.T) {
+func TestAnEmitterIsReplacedWhileEventsArrive(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c, oldHook, newHook := g.client(), startReceiver(t), startReceiver(t)

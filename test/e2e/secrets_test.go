@@ -35,7 +35,7 @@ func failsWith(t *testing.T, c *client.Client, channel, url, header, reason stri
 	})
 }
 
-func TestHole7AnAdminGetsOnlyTheSecretsThatTheNodeAllows(t *testing.T) {
+func TestAnAdminGetsOnlyTheSecretsThatTheNodeAllows(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "token")
@@ -52,7 +52,7 @@ func TestHole7AnAdminGetsOnlyTheSecretsThatTheNodeAllows(t *testing.T) {
 	waitDelivered(t, c, "file", time.Minute)
 }
 
-func TestHole7ASpecCannotOverrideTheNodesDenyPrivate(t *testing.T) {
+func TestASpecCannotOverrideTheNodesDenyPrivate(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, hook := startGroup(t, options{nodes: 1, single: true, more: "emitters: {deny_private: true}\n"}), startReceiver(t)
@@ -61,7 +61,7 @@ func TestHole7ASpecCannotOverrideTheNodesDenyPrivate(t *testing.T) {
 }
 
 // This test fails when the node gets a new file that is missing from the reserved names.
-func TestHole14EveryNameInTheDataDirectoryIsReserved(t *testing.T) {
+func TestEveryNameInTheDataDirectoryIsReserved(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})

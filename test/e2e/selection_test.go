@@ -44,7 +44,7 @@ func replayed(t *testing.T, c *client.Client, r apitype.ActRequest) (result apit
 	return result
 }
 
-func TestSec02AReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
+func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 	t.Parallel()
 	c, acme, globex, pings := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t), startReceiver(t), startReceiver(t)
 	putOrders(t, c, `"schemas":{"urn:v1":{"required":["n"]}},"on_invalid":"poison"`,
@@ -68,7 +68,7 @@ func TestSec02AReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 	require.Equal(t, "filtered", x.Events[0].Deliveries[1].State)
 }
 
-func TestSec02AnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
+func TestAnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
 	t.Parallel()
 	c, broken, other := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t), startReceiver(t)
 	broken.answer(400)
@@ -88,7 +88,7 @@ func TestSec02AnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
 	require.Equal(t, map[string]bool{"a": true, "g": true}, other.takenIDs(t), "and each part has a batch id of its own")
 }
 
-func TestQ27AFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
+func TestAFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c, hook, plain := g.client(), startReceiver(t), startReceiver(t)
@@ -115,7 +115,7 @@ func TestQ27AFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	require.True(t, hook.takenIDs(t)["high"])
 }
 
-func TestR20JSONInBase64HasFields(t *testing.T) {
+func TestJSONInBase64HasFields(t *testing.T) {
 	t.Parallel()
 	c, hook := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t)
 	putOrders(t, c, `"schema":{"required":["n"]},"key_from":["/n"]`, webhookEmitter("a", hook.url(), `"filter":"data.n == 1"`))
@@ -125,7 +125,7 @@ func TestR20JSONInBase64HasFields(t *testing.T) {
 	require.Equal(t, "1", hook.all()[0].header.Get("Ce-Partitionkey"))
 }
 
-func TestQ22EverythingSeesTheFieldsOfAForm(t *testing.T) {
+func TestEverythingSeesTheFieldsOfAForm(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_SECRET_IN=secret"}})
 	c, hook := g.client(), startReceiver(t)

@@ -99,7 +99,7 @@ func (n *neighbours) unharmed() {
 	require.Len(n.t, n.hook.takenIDs(n.t), n.sent)
 }
 
-func TestSec03AHostileChannelFillsOnlyItsShareOfTheVolumes(t *testing.T) {
+func TestAHostileChannelFillsOnlyItsShareOfTheVolumes(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}}, nowhere(6)...)
@@ -110,7 +110,7 @@ func TestSec03AHostileChannelFillsOnlyItsShareOfTheVolumes(t *testing.T) {
 }
 
 // The full form reaches the default of dead_letter.max_open.
-func TestSec03AHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
+func TestAHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	most := scale(t, 1_000_000, 8000)
@@ -134,7 +134,7 @@ func TestSec03AHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
 }
 
 // The backlog pins the oldest end of the log, so the honest channel's delivered events must be freed behind it.
-func TestSec03AHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
+func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", maxBytes: "48MiB", trailing: 16}, nowhere(1)...)
@@ -159,7 +159,7 @@ func TestSec03AHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	n.unharmed()
 }
 
-func TestSec10OperatorsFillOnlyTheirShareOfTheAuditTrail(t *testing.T) {
+func TestOperatorsFillOnlyTheirShareOfTheAuditTrail(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{}, map[string][]string{

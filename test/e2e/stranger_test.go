@@ -116,7 +116,7 @@ func unharmed(t *testing.T, g *group, before apitype.Cluster) {
 	}
 }
 
-// Security hole 1: with the Raft port and the cluster's id, an attacker could read payloads, delete channels, and stop
+// With the Raft port and the cluster's id, an attacker could read payloads, delete channels, and stop
 // all nodes permanently.
 func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 	systems.Only(t)
@@ -138,7 +138,7 @@ func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "the refusal is reported")
 }
 
-// Security hole 2, on the gossip port: a forged hello got a node refused permanently. One message ended a process, and
+// On the gossip port, a forged hello got a node refused permanently. One message ended a process, and
 // one packet used up a core and the memory.
 func TestAStrangerOnTheGossipPortStopsNoNode(t *testing.T) {
 	systems.Only(t)
@@ -220,7 +220,7 @@ func residentKiB(t *testing.T, p *process) int {
 	return n
 }
 
-// Security hole 4: an attacker who held all connection slots of the node ports kept restarted nodes out.
+// An attacker who held all connection slots of the node ports kept restarted nodes out.
 func TestAStrangerKeepsNoRestartedNodeOut(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

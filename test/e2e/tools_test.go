@@ -177,7 +177,7 @@ func TestCollectdSendsEachValueAsOneEventAfterAChallenge(t *testing.T) {
 		regexp.MustCompile(`\{channel="metrics",reason="[^"]*"\}`).FindAllString(metrics, -1))
 }
 
-func TestQ28AReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T) {
+func TestAReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	const text, password = "Zürich 100% a b", "hunter2"

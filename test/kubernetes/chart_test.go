@@ -64,7 +64,7 @@ func settings(t *testing.T, objects map[string]object) object {
 
 func configOf(pod object) string { return pod.text("metadata.annotations.penstock/config") }
 
-func TestX22EachPodCarriesItsOwnConfigurationWhichAHookChecksFirst(t *testing.T) {
+func TestEachPodCarriesItsOwnConfigurationWhichAHookChecksFirst(t *testing.T) {
 	systems.Only(t)
 	objects := render(t, full)
 	node, check := objects["StatefulSet/drill"].at("spec.template"), objects["Pod/drill-check"]
@@ -74,7 +74,7 @@ func TestX22EachPodCarriesItsOwnConfigurationWhichAHookChecksFirst(t *testing.T)
 	require.Equal(t, node.at("spec.volumes"), check.at("spec.volumes"))
 }
 
-func TestX24AnOlderKubernetesGetsThePauseAsADrainDelay(t *testing.T) {
+func TestAnOlderKubernetesGetsThePauseAsADrainDelay(t *testing.T) {
 	systems.Only(t)
 	for version, seconds := range map[string]int{"1.30.3": 40, "1.33.9-eks-1": 40, "1.34.0-eks-1": 10} {
 		pod := render(t, minimal, "--kube-version="+version)["StatefulSet/drill"].at("spec.template.spec")
@@ -83,7 +83,7 @@ func TestX24AnOlderKubernetesGetsThePauseAsADrainDelay(t *testing.T) {
 	}
 }
 
-func TestQ33OnlyTheNodesGetTheServiceAccount(t *testing.T) {
+func TestOnlyTheNodesGetTheServiceAccount(t *testing.T) {
 	systems.Only(t)
 	objects := render(t, full)
 	pod := objects["StatefulSet/drill"].at("spec.template")
@@ -111,7 +111,7 @@ func TestChartDerivesTheSettingsFromTheValues(t *testing.T) {
 	require.NotEqual(t, pod, changed, "a changed setting must restart the pods")
 }
 
-func TestQ32TheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
+func TestTheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
 	systems.Only(t)
 	objects := render(t, full, "--kube-version=1.34.0")
 	env := objects["StatefulSet/drill"].list("spec.template.spec.containers")[0].list("env")
@@ -119,7 +119,7 @@ func TestQ32TheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
 	require.Equal(t, 10+60+10, objects["StatefulSet/drill"].at("spec.template.spec.terminationGracePeriodSeconds").value)
 }
 
-func TestSec16OnlyNodesReachThePortsBetweenNodes(t *testing.T) {
+func TestOnlyNodesReachThePortsBetweenNodes(t *testing.T) {
 	systems.Only(t)
 	require.NotContains(t, render(t, minimal), "NetworkPolicy/drill", "it would widen the user's own policies")
 	objects := render(t, minimal, "--set=networkPolicy.enabled=true")

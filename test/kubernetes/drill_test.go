@@ -94,7 +94,7 @@ func (p *tunneled) Abandon(pod, _ string) {
 	}
 }
 
-func TestX21ABrokenTunnelIsReplacedOrProvesNothing(t *testing.T) {
+func TestABrokenTunnelIsReplacedOrProvesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")

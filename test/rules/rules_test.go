@@ -74,8 +74,8 @@ func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
 	}
 }
 
-// Both queues have alerts of depth, age and rate, apart from each other (L15).
-func TestL17DeadLetterQueueWithoutDepthAlert(t *testing.T) {
+// Both queues have alerts of depth, age and rate, apart from each other.
+func TestDeadLettersAndPoisonHaveAlertsOfTheirOwn(t *testing.T) {
 	for _, name := range []string{
 		"PenstockDeadLetterDepth", "PenstockDeadLetterAge", "PenstockDeadLetterRate", "PenstockPoisonDepth", "PenstockPoisonAge", "PenstockPoisonRate",
 	} {

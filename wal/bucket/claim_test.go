@@ -45,7 +45,7 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 	})
 }
 
-func TestF01OnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
+func TestOnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		holder, standby := newHolder(t, o), newProcess(t, o)
 		standby.fsync = time.Second

@@ -31,7 +31,7 @@ func TestIntegersAreNeverRounded(t *testing.T) {
 	}
 }
 
-func TestR20ColumnsSeeTheFieldsThatTheNodeSees(t *testing.T) {
+func TestColumnsSeeTheFieldsThatTheNodeSees(t *testing.T) {
 	set := Set{"a": String}
 	l := &Layout{Names: []string{"a"}, Types: set, versions: map[string]Set{"": set}}
 	for contentType, data := range map[string]string{"application/json": `{"a":"x y"}`, "application/x-www-form-urlencoded": "a=x+y"} {

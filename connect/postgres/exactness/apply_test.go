@@ -80,7 +80,7 @@ func (m *mirror) requireFailure(want string) {
 	require.Contains(m.t, strings.ReplaceAll(failures, m.schema+".", ""), want)
 }
 
-func TestQ01TheCopyGetsExactValuesAfterATypeIsWidened(t *testing.T) {
+func TestTheCopyGetsExactValuesAfterATypeIsWidened(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	const create, widen = `CREATE TABLE t (id int PRIMARY KEY, due date, price real)`, `ALTER TABLE t ALTER due TYPE timestamp, ALTER price TYPE float8`
 	m := newMirror(t, db, setup{both: create}).start()
@@ -96,7 +96,7 @@ func TestQ01TheCopyGetsExactValuesAfterATypeIsWidened(t *testing.T) {
 	m.requireEqualAfter(`SELECT`)
 }
 
-func TestQ01NoNarrowerTypeRoundsInSilence(t *testing.T) {
+func TestNoNarrowerTypeRoundsInSilence(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	for _, c := range [][3]string{
 		{"numeric", "numeric(9,2)", "1.005"}, {"float8", "real", "1234567.891"}, {"bigint", "float8", "9007199254740993"},
@@ -112,7 +112,7 @@ func TestQ01NoNarrowerTypeRoundsInSilence(t *testing.T) {
 	}
 }
 
-func TestQ02AChangeReachesOnlyTheRowsOfItsOwnTable(t *testing.T) {
+func TestAChangeReachesOnlyTheRowsOfItsOwnTable(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	const partitioned = `CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id);
 		CREATE TABLE t1 PARTITION OF t FOR VALUES FROM (0) TO (10); CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (10) TO (20)`
@@ -140,7 +140,7 @@ func TestQ02AChangeReachesOnlyTheRowsOfItsOwnTable(t *testing.T) {
 	require.ErrorContains(t, m.change(`INSERT INTO t VALUES (1, 't'); INSERT INTO u VALUES (1, 'u')`), "duplicate key")
 }
 
-func TestQ03TargetsWithTheSourcesDefinitionAreExact(t *testing.T) {
+func TestTargetsWithTheSourcesDefinitionAreExact(t *testing.T) {
 	db := server(t, pgtest.Newest)
 	for _, c := range []struct {
 		setup
@@ -165,7 +165,7 @@ func TestQ03TargetsWithTheSourcesDefinitionAreExact(t *testing.T) {
 	}
 }
 
-func TestQ03TheCheckAndTheSinkNameATargetThatCannotBeExact(t *testing.T) {
+func TestTheCheckAndTheSinkNameATargetThatCannotBeExact(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	const source = `CREATE TABLE t (id int PRIMARY KEY, v int)`
 	for want, target := range map[string]string{
@@ -194,7 +194,7 @@ func TestQ03TheCheckAndTheSinkNameATargetThatCannotBeExact(t *testing.T) {
 	}
 }
 
-func TestQ04TheTargetsTriggersDoNotFireAgain(t *testing.T) {
+func TestTheTargetsTriggersDoNotFireAgain(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	const table, trigger = `CREATE TABLE t (id int PRIMARY KEY, v text, version int);`, `CREATE TRIGGER count BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION stamp()`
 	newMirror(t, db, setup{both: table + trigger}).start().requireEqualAfter(`INSERT INTO t VALUES (1); UPDATE t SET v = 'v'`)
@@ -212,7 +212,7 @@ func TestQ04TheTargetsTriggersDoNotFireAgain(t *testing.T) {
 	m.requireEqualAfter(`SELECT`)
 }
 
-func TestQ05AChangeThatATriggerSkipsIsRefused(t *testing.T) {
+func TestAChangeThatATriggerSkipsIsRefused(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	for change, op := range map[string]string{`INSERT INTO t VALUES (3)`: "INSERT", `UPDATE t SET v = 1`: "UPDATE", `DELETE FROM t`: "DELETE", `TRUNCATE t`: "DELETE"} {
 		m := newMirror(t, db, setup{both: `CREATE TABLE t (id int PRIMARY KEY, v int)`}).start()

@@ -24,7 +24,7 @@ func onEachVersion(t *testing.T, test func(*testing.T, *pgtest.Server)) {
 	})
 }
 
-func TestQ03AChangeNeverGetsAKeyThatCameAfterIt(t *testing.T) {
+func TestAChangeNeverGetsAKeyThatCameAfterIt(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		for name, c := range map[string]struct{ create, target, migration string }{
 			"duplicates removed": {`CREATE TABLE t (id int, v text)`, ``,
@@ -57,7 +57,7 @@ func TestQ03AChangeNeverGetsAKeyThatCameAfterIt(t *testing.T) {
 	})
 }
 
-func TestQ03ALaterPartitionWithAnotherIdentityLosesNoChange(t *testing.T) {
+func TestALaterPartitionWithAnotherIdentityLosesNoChange(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		m := newMirror(t, db, setup{source: `CREATE TABLE t (id int, v text) PARTITION BY RANGE (id)` + full,
 			target: `CREATE TABLE t (id int, v text)`, publish: "t WITH (publish_via_partition_root)"}).start()
@@ -70,7 +70,7 @@ func TestQ03ALaterPartitionWithAnotherIdentityLosesNoChange(t *testing.T) {
 	})
 }
 
-func TestQ03ARowThatEntersAFilterNeedsItsLargeValues(t *testing.T) {
+func TestARowThatEntersAFilterNeedsItsLargeValues(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	const create = `CREATE TABLE t (id int PRIMARY KEY, big text); ALTER TABLE t ALTER big SET STORAGE EXTERNAL`
 	const enter = `INSERT INTO t VALUES (1, repeat('x', 9000)); UPDATE t SET id = 11`
@@ -81,7 +81,7 @@ func TestQ03ARowThatEntersAFilterNeedsItsLargeValues(t *testing.T) {
 	newMirror(t, db, setup{both: create + full, publish: "t WHERE (id > 10)"}).start().requireEqualAfter(enter)
 }
 
-func TestQ03TheCheckNamesTheGrantsThatColumnsNeed(t *testing.T) {
+func TestTheCheckNamesTheGrantsThatColumnsNeed(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	for grant, target := range map[string]string{
 		"USAGE ON SCHEMA hidden":    `CREATE SCHEMA hidden; CREATE TYPE hidden.e AS ENUM ('a'); CREATE TABLE t (id int PRIMARY KEY, v hidden.e)`,
@@ -97,7 +97,7 @@ func TestQ03TheCheckNamesTheGrantsThatColumnsNeed(t *testing.T) {
 	}
 }
 
-func TestX04ABatchThatIsTooSlowForOneAttemptArrivesInParts(t *testing.T) {
+func TestABatchThatIsTooSlowForOneAttemptArrivesInParts(t *testing.T) {
 	m := newMirror(t, server(t, pgtest.Oldest), setup{both: `CREATE TABLE t (id int)` + full,
 		target: `CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.05); RETURN NEW; END';
 			CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow(); ALTER TABLE t ENABLE ALWAYS TRIGGER slow`}).start()

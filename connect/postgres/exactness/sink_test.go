@@ -45,7 +45,7 @@ func eachSink(t *testing.T, db *pgtest.Server, addr string, test func(t *testing
 	}
 }
 
-func TestX13SinksAndOutboxWorkBehindAPooler(t *testing.T) {
+func TestSinksAndOutboxWorkBehindAPooler(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	pooler := db.NewPooler()
 	eachSink(t, db, pooler.Addr, func(t *testing.T, config suite.Map, s session) {
@@ -72,7 +72,7 @@ func TestX13SinksAndOutboxWorkBehindAPooler(t *testing.T) {
 	}
 }
 
-func TestX14NoSearchPathMakesTheSinkWriteTwice(t *testing.T) {
+func TestNoSearchPathMakesTheSinkWriteTwice(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	pooler := db.NewPooler()
 	other, err := pgconn.Connect(t.Context(), "postgres://app@"+pooler.Addr+"/app?sslmode=disable&password="+url.PathEscape(pgtest.Password))
@@ -98,7 +98,7 @@ func TestX14NoSearchPathMakesTheSinkWriteTwice(t *testing.T) {
 	})
 }
 
-func TestQ05NoStatementOfTheSinkLosesItsEffectInSilence(t *testing.T) {
+func TestNoStatementOfTheSinkLosesItsEffectInSilence(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	connect(t, db, "app").run(createTypes)
 	eachSink(t, db, db.Addr, func(t *testing.T, config suite.Map, s session) {

@@ -38,7 +38,7 @@ func (m *mirror) finishSnapshot() error {
 	}
 }
 
-func TestQ14KeysWorkWithTypesOutsideTheSearchPath(t *testing.T) {
+func TestKeysWorkWithTypesOutsideTheSearchPath(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		for _, c := range [][3]string{
 			{`CREATE EXTENSION ltree`, `ltree`, `('a.' || n)::ltree`},
@@ -55,7 +55,7 @@ func TestQ14KeysWorkWithTypesOutsideTheSearchPath(t *testing.T) {
 	})
 }
 
-func TestQ14ASnapshotIsRefusedWhereARowCannotComeTwice(t *testing.T) {
+func TestASnapshotIsRefusedWhereARowCannotComeTwice(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	m := newMirror(t, db, setup{both: `CREATE TABLE t (id int PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY NOTHING`,
 		publish: "t WITH (publish = 'insert')"}).withSnapshot()
@@ -72,7 +72,7 @@ func TestQ14ASnapshotIsRefusedWhereARowCannotComeTwice(t *testing.T) {
 	require.ErrorContains(t, m.finishSnapshot(), "give each table its own target")
 }
 
-func TestQ14AnUpdateWithoutAKnownKeyBringsARowThatTheSnapshotHasNotSent(t *testing.T) {
+func TestAnUpdateWithoutAKnownKeyBringsARowThatTheSnapshotHasNotSent(t *testing.T) {
 	m := newMirror(t, server(t, pgtest.Oldest), setup{both: `CREATE TABLE t (id int PRIMARY KEY, v int)` + full,
 		source: `INSERT INTO t VALUES (1), (2)`}).withSnapshot().start()
 	m.original.run(`UPDATE t SET v = 1; ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id)`)

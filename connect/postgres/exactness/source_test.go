@@ -25,7 +25,7 @@ func records(t *testing.T, db *pgtest.Server, database, create, changes string) 
 	return all[:len(all)-1]
 }
 
-func TestQ06AChangeWithoutAFormInUTF8IsPoisonAndLaterOnesArrive(t *testing.T) {
+func TestAChangeWithoutAFormInUTF8IsPoisonAndLaterOnesArrive(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	for encoding, c := range map[string]struct{ bad, good string }{
 		"sql_ascii": {"\xe9", "é"}, "win1252": {"\x81", "é€"}, "euc_jp": {"\xf5\xa1", "日ｱé"},
@@ -44,20 +44,20 @@ func TestQ06AChangeWithoutAFormInUTF8IsPoisonAndLaterOnesArrive(t *testing.T) {
 	}
 }
 
-func TestQ07DomainsKeepTheJSONTypeOfTheirBase(t *testing.T) {
+func TestDomainsKeepTheJSONTypeOfTheirBase(t *testing.T) {
 	got := records(t, server(t, pgtest.Oldest), "app",
 		createTypes+`CREATE TYPE public.int8 AS ENUM ('1'); CREATE TABLE t (a price, b flag, c code, d public.int8, e information_schema.cardinal_number)`,
 		`INSERT INTO t VALUES (1500, false, '7', '1', 2); DROP DOMAIN price CASCADE`)
 	require.Contains(t, string(got[0].Event.Data), `{"a":1500,"b":false,"c":"7","d":"1","e":2}`)
 }
 
-func TestQ08AChangeEscapesOnlyWhatJSONRequires(t *testing.T) {
+func TestAChangeEscapesOnlyWhatJSONRequires(t *testing.T) {
 	const plain = "<td>&\u2028\u2029\x7f/</td>"
 	got := records(t, server(t, pgtest.Oldest), "app", `CREATE TABLE t (v text)`, `INSERT INTO t VALUES ('`+plain+"\"\\\n\x01')")
 	require.Equal(t, `{"op":"insert","table":"public.t","after":{"v":"`+plain+`\"\\\n\u0001"}}`, string(got[0].Event.Data))
 }
 
-func TestQ14TheCheckNamesAnEmptyPublicationAndAMissingSnapshot(t *testing.T) {
+func TestTheCheckNamesAnEmptyPublicationAndAMissingSnapshot(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	m := newMirror(t, db, setup{both: `CREATE TABLE t (id int PRIMARY KEY)`})
 	_, warnings := m.check()
@@ -70,7 +70,7 @@ func TestQ14TheCheckNamesAnEmptyPublicationAndAMissingSnapshot(t *testing.T) {
 }
 
 // The server is the judge: the check must fail exactly if it refuses the application's update.
-func TestX16TheCheckNamesEachTableWhoseUpdatesThePublicationBreaks(t *testing.T) {
+func TestTheCheckNamesEachTableWhoseUpdatesThePublicationBreaks(t *testing.T) {
 	for _, version := range []int{pgtest.Oldest, pgtest.Newest} {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {
 			db := server(t, version)

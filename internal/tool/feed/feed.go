@@ -4,7 +4,7 @@
 // retry after temporary failures and unknown outcomes. With a source, it resumes at the offset that the last
 // run committed. It keeps nothing on disk.
 //
-// Every event is either accepted once or reported. No line is silently cut or skipped (case B01).
+// Every event is either accepted once or reported. No line is silently cut or skipped.
 package feed
 
 import (

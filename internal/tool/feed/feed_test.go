@@ -163,7 +163,7 @@ func TestTooLargeRequestIsHalvedUntilItFits(t *testing.T) {
 }
 
 // The line scanner's limit of 64 KiB does not apply here.
-func TestB01LongLinesArriveWhole(t *testing.T) {
+func TestLongLinesArriveWhole(t *testing.T) {
 	for _, n := range []int{65_535, 65_536, 1 << 20, 1<<20 + 1, 5 << 20} {
 		long := `"` + strings.Repeat("a", n-2) + `"`
 		want := []string{"1", "2", long, "4", "5"}

@@ -23,7 +23,7 @@ func asFileAndPipe(t *testing.T, test func(t *testing.T, c *cluster, send func(C
 	})
 }
 
-func TestR15AnUnfinishedLineWaitsForTheNextRun(t *testing.T) {
+func TestAnUnfinishedLineWaitsForTheNextRun(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		const text = "100\n\n200\r\n12345\n678"
 		for n := range len(text) + 1 {
@@ -35,14 +35,14 @@ func TestR15AnUnfinishedLineWaitsForTheNextRun(t *testing.T) {
 	})
 }
 
-func TestR15ACutLineDoesNotShareARequest(t *testing.T) {
+func TestACutLineDoesNotShareARequest(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		require.NoError(t, send(Config{}, "1\n"+`{"text":"ha`))
 		require.Equal(t, 2, c.requests)
 	})
 }
 
-func TestR14ARotatedFileIsRefused(t *testing.T) {
+func TestARotatedFileIsRefused(t *testing.T) {
 	for _, lines := range []int{50, 5000} {
 		asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 			const header = "0\n"
@@ -57,7 +57,7 @@ func TestR14ARotatedFileIsRefused(t *testing.T) {
 	}
 }
 
-func TestR14ARefusedInputCanBeCorrected(t *testing.T) {
+func TestARefusedInputCanBeCorrected(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		c.before = func(int) error { return &client.Problem{Problem: apitype.Problem{Status: 400}} }
 		require.Error(t, send(Config{Source: "s"}, "{{{{{{\n"))

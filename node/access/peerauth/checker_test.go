@@ -72,7 +72,7 @@ func (l leader) admitted(method string, body []byte) string {
 	return strings.Join(out, " ")
 }
 
-func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
+func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 	l := newLeader(t)
 	got := map[string][]string{}
 	for kind := command.KindClusterInit; kind.String() != "unknown"; kind++ {
@@ -120,7 +120,7 @@ func request(t testing.TB, channel uint64, offset *event.Offset, sources ...stri
 	return b
 }
 
-func TestHole6TheLeaderChecksChannelAndSourcesOfARequest(t *testing.T) {
+func TestTheLeaderChecksChannelAndSourcesOfARequest(t *testing.T) {
 	l := newLeader(t)
 	propose := func(sender string, b []byte) error { return l.send(sender, cluster.MethodPropose, b) }
 	require.NoError(t, propose("producer", request(t, orders, nil, "any")))
@@ -158,7 +158,7 @@ func TestANodeThatWasRemovedLongAgoCommitsNothing(t *testing.T) {
 	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
 }
 
-func TestSec05ARequestCountsForItsCallerAndItsChannel(t *testing.T) {
+func TestARequestCountsForItsCallerAndItsChannel(t *testing.T) {
 	l := newLeader(t)
 	grant, err := l.auth.Grant(l.auth.Recognize(l.requests["producer"]), access.Need{}, "orders")
 	require.NoError(t, err)

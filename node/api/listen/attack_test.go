@@ -32,7 +32,7 @@ func holdConnections(t *testing.T, addr, request string, started func()) {
 }
 
 // This is tails.py, with and without a token, and its variants with idle connections and with slow logins.
-func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
+func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 	const limit = 64
 	for _, attack := range []string{"GET /wait", "GET /wait?token=eve", "GET /?token=eve", "POST /console/login"} {
 		t.Run(attack, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
 
 // A pipelined request is paid for, although it has a credential. Its price therefore shows as a wait once the budget is
 // used up. A client that waits for each answer pays nothing.
-func TestSec01PipelinedRequestsTakeTurns(t *testing.T) {
+func TestPipelinedRequestsTakeTurns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const request, requests = "GET / HTTP/1.1\r\nHost: x\r\n\r\n", 1000
 		serve := func() (net.Conn, *bufio.Reader, *Listener) {

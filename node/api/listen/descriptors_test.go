@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) { // R06
+func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) {
 	want := Limits{4096, 256, 1024, 16}
 	for name, c := range map[string]struct {
 		most, open, connections int
@@ -45,7 +45,7 @@ func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) { // R06
 	}
 }
 
-func TestIdleConnectionsAreClosedWhenTheLimitDrops(t *testing.T) { // R06
+func TestIdleConnectionsAreClosedWhenTheLimitDrops(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	limited := Limit(l, Limits{10, 1, 10, 1})

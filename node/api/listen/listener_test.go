@@ -203,7 +203,7 @@ func (backlog) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func TestSec05OtherGoroutinesRunWhileTheListenerEmptiesItsBacklog(t *testing.T) {
+func TestOtherGoroutinesRunWhileTheListenerEmptiesItsBacklog(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	l := Limit(backlog{}, Limits{Served: 1, PerAddress: 1})
 	var heartbeat atomic.Bool

@@ -173,7 +173,7 @@ func TestDeadLettersBesidePoisonAreReplayed(t *testing.T) {
 }
 
 // A scan must see these letters, because the later letters of their keys wait for them.
-func TestR11TheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
+func TestTheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
 	x := newCut(t)
 	sink, err := file.Open(memfs.New(), "/out", "n1")
 	require.NoError(t, err)

@@ -78,7 +78,7 @@ func TestDropDuringAReplayReportsTheDiscardedLetters(t *testing.T) {
 	require.Equal(t, "1 discarded, 1 in a replay", trail[0].Detail)
 }
 
-func TestHole5ALargeDropLeavesOneSmallRecord(t *testing.T) {
+func TestALargeDropLeavesOneSmallRecord(t *testing.T) {
 	b := testbed.New(t)
 	b.DeadLetters("n1", dropBatch+100)
 	var drops []dlq.Drop
@@ -93,7 +93,7 @@ func TestHole5ALargeDropLeavesOneSmallRecord(t *testing.T) {
 	require.Equal(t, "600 discarded", trail[0].Detail)
 }
 
-func TestHole5SteadyExpiryLeavesFewRecords(t *testing.T) {
+func TestSteadyExpiryLeavesFewRecords(t *testing.T) {
 	x := newCut(t)
 	now, drops := x.Now(), 0
 	volume, err := dlq.Open("/dlq", dlq.Config{

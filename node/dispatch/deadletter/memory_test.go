@@ -15,7 +15,7 @@ import (
 )
 
 // Replays and rebuilds count the bytes of the events that they load.
-func TestF14ALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
+func TestALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 	b := testbed.New(t)
 	ch := b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
 	large := testbed.Event("")

@@ -19,7 +19,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) { // K20, K21
+func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 	w := testbed.New(t)
 	ids := w.DeadLetters("n2", 2)
 	s := newService(w)

@@ -214,7 +214,7 @@ func (s *Service) refusePaused(groups map[ownedBy][]string, statuses map[string]
 	}
 }
 
-// fill orders and counts the statuses, and checks that every id has one (K20).
+// fill orders and counts the statuses, and checks that every id has one.
 func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error {
 	for _, id := range ids {
 		a.Statuses = append(a.Statuses, statuses[id])
@@ -279,7 +279,7 @@ func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.
 	if err := json.Unmarshal(answer, &all); err != nil {
 		return statusForAll(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
-	if _, err := emit.CountReplay(q.IDs, all); err != nil { // K20
+	if _, err := emit.CountReplay(q.IDs, all); err != nil {
 		return statusForAll(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
 	return all

@@ -19,7 +19,7 @@ import (
 	"penstock/node/storage/logread"
 )
 
-func TestR11JobKeepsTheOrderOfAKey(t *testing.T) {
+func TestJobKeepsTheOrderOfAKey(t *testing.T) {
 	for order, keys := range map[spec.Order]uint64{spec.OrderKey: 3, spec.OrderTotal: 1} {
 		inVirtualTime(t, order, 1, func(t *testing.T, h *harness) {
 			h.finished(60, delivery.Dead, 503)
@@ -36,7 +36,7 @@ func TestR11JobKeepsTheOrderOfAKey(t *testing.T) {
 	}
 }
 
-func TestR11FailureBlocksItsKeyForTheNextOwnerToo(t *testing.T) {
+func TestFailureBlocksItsKeyForTheNextOwnerToo(t *testing.T) {
 	inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
 		h.finished(90, delivery.Dead, 503)
 		h.refuse(1, emit.Result{Class: delivery.ClassPermanent, Status: 422, Reason: "no"})

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestF15AttemptsOfAJobAreCounted(t *testing.T) {
+func TestAttemptsOfAJobAreCounted(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(8, delivery.Dead, 503)
 		h.refuse(3, emit.Result{Class: delivery.ClassPermanent, Status: 422})

@@ -19,7 +19,7 @@ func (h *harness) neverSent(n int) {
 // oddButThree selects the events 1 and 5 of six, and fails for 3.
 func oddButThree(e *spec.Emitter) { e.Types, e.Filter = []string{"t.1"}, `6 / (int(data.id) - 3) != 0` }
 
-func TestSec02AJobDecidesPoisonWithThePresentFilter(t *testing.T) {
+func TestAJobDecidesPoisonWithThePresentFilter(t *testing.T) {
 	inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
 		h.neverSent(6)
 		oddButThree(&h.channel.Emitters[0])
@@ -38,7 +38,7 @@ func TestSec02AJobDecidesPoisonWithThePresentFilter(t *testing.T) {
 	})
 }
 
-func TestSec02AJobCopiesOnlyWhatTheOtherEmitterSelects(t *testing.T) {
+func TestAJobCopiesOnlyWhatTheOtherEmitterSelects(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 3, func(t *testing.T, h *harness) {
 		h.finished(6, delivery.Dead, 400)
 		other := spec.Emitter{Name: "other", Kind: spec.KindStdout}
@@ -53,7 +53,7 @@ func TestSec02AJobCopiesOnlyWhatTheOtherEmitterSelects(t *testing.T) {
 	})
 }
 
-func TestSec02AJobOfTheLogObeysAFilterThatWasNarrowedAfterItsStart(t *testing.T) {
+func TestAJobOfTheLogObeysAFilterThatWasNarrowedAfterItsStart(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(6, delivery.Delivered, 200)
 		h.start(command.JobStart{FromLog: true}, "e")

@@ -53,7 +53,7 @@ func (d *decoder) flush() {
 }
 
 // keepsMoreAlive reports whether the buffers that the events share are over an eighth larger than the events. An
-// emitter counts only the events against its memory (F14).
+// emitter counts only the events against its memory.
 func keepsMoreAlive(events []logread.Numbered) bool {
 	counted, alive := 0, 0
 	for i, n := range events {

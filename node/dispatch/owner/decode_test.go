@@ -22,7 +22,7 @@ func liveHeap() int {
 	return int(m.HeapAlloc)
 }
 
-func TestF14ASmallEventDoesNotKeepItsRequestAlive(t *testing.T) {
+func TestASmallEventDoesNotKeepItsRequestAlive(t *testing.T) {
 	const requests, large = 16, 512 << 10
 	incompressible := make([]byte, large)
 	_, _ = rand.Read(incompressible)

@@ -25,7 +25,7 @@ func twoChannels(b *testbed.Bed) (evil, honest fsm.EmitterInfo) {
 	return put("evil"), put("honest")
 }
 
-func TestSec03DeadLettersAreBoundedBeforeTheyAreCommitted(t *testing.T) {
+func TestDeadLettersAreBoundedBeforeTheyAreCommitted(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := twoChannels(b)
 	g := NewRowGate(b.Machine, 1000)
@@ -46,7 +46,7 @@ func TestSec03DeadLettersAreBoundedBeforeTheyAreCommitted(t *testing.T) {
 	require.Error(t, write(b.Emitter("evil", "out"), 2, 1, nil), "committed letters count too")
 }
 
-func TestSec03FailedAttemptsBeyondAChannelsShareGetNoRow(t *testing.T) {
+func TestFailedAttemptsBeyondAChannelsShareGetNoRow(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := twoChannels(b)
 	deps := depsOf(b)

@@ -325,7 +325,7 @@ func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 	})
 }
 
-func TestR09OnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
+func TestOnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		owned(b)
 		r := &runs{}

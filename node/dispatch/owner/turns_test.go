@@ -12,7 +12,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func TestSec22AChannelsReloadsTakeTurnsAndLeaveOneForOthers(t *testing.T) {
+func TestAChannelsReloadsTakeTurnsAndLeaveOneForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(cutting(1)))

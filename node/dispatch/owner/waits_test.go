@@ -26,7 +26,7 @@ func failFirstFor(t *testing.T, b *testbed.Bed, d time.Duration) {
 	t.Cleanup(func() { cancel(); run.Wait() })
 }
 
-func TestR24APauseCostsNoBudget(t *testing.T) {
+func TestAPauseCostsNoBudget(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		c := orders(stdout("out")) // with a ttl of 30 minutes
 		c.Order = spec.OrderTotal

@@ -114,7 +114,7 @@ func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
 }
 
-func TestQ27AFailureMakesPoison(t *testing.T) {
+func TestAFailureMakesPoison(t *testing.T) {
 	r, b := routerWith(t, `data.id > 1`, `data.absent > 1`)
 	b.Send("c", "not a number")
 	runRound(t, r)

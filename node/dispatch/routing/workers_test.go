@@ -88,7 +88,7 @@ func (x *running) worstWait(name string) (worst time.Duration) {
 	return worst
 }
 
-func TestSec09AHostileChannelsFiltersDoNotDelayAnHonestOne(t *testing.T) {
+func TestAHostileChannelsFiltersDoNotDelayAnHonestOne(t *testing.T) {
 	whileRunning(t, func(t *testing.T, x *running) {
 		x.hostile("hostile")
 		require.LessOrEqual(t, x.worstWait("honest"), 2*roundPause, "one channel cannot take both workers")
@@ -102,7 +102,7 @@ func TestSec09AHostileChannelsFiltersDoNotDelayAnHonestOne(t *testing.T) {
 	})
 }
 
-func TestSec09FiltersEndWithTheirChannel(t *testing.T) {
+func TestFiltersEndWithTheirChannel(t *testing.T) {
 	whileRunning(t, func(t *testing.T, x *running) {
 		x.hostile("hostile")
 		time.Sleep(time.Second)
@@ -116,7 +116,7 @@ func TestSec09FiltersEndWithTheirChannel(t *testing.T) {
 	})
 }
 
-func TestSec09AStuckWorkerFailsLiveness(t *testing.T) {
+func TestAStuckWorkerFailsLiveness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, release := NewWorkers(), make(chan struct{})
 		w.match = func(*filter.Filter, *filter.Input) filter.Result { <-release; return filter.Result{} }
@@ -131,7 +131,7 @@ func TestSec09AStuckWorkerFailsLiveness(t *testing.T) {
 	})
 }
 
-func TestSec09HostileChannelsDoNotMakeEachEventOfAReplayWait(t *testing.T) {
+func TestHostileChannelsDoNotMakeEachEventOfAReplayWait(t *testing.T) {
 	whileRunning(t, func(t *testing.T, x *running) {
 		for i := range 4 {
 			x.hostile(fmt.Sprint("hostile", i))

@@ -134,7 +134,7 @@ func (m *mirror) sync(ctx context.Context) error {
 	return err
 }
 
-// confirmOwner keeps a former cluster from adding keys, which no stored item fences (X19). A takeover between this read
+// confirmOwner keeps a former cluster from adding keys, which no stored item fences. A takeover between this read
 // and the writes can still let one round through. The owner's next scan removes those items.
 func (m *mirror) confirmOwner(ctx context.Context) error {
 	owner, err := m.deps.Table.Owner(ctx)

@@ -215,7 +215,7 @@ func TestAnotherHistoryIsOverwrittenOnlyByATakeOver(t *testing.T) {
 	}
 }
 
-func TestX19AFormerClusterAddsNoOffsets(t *testing.T) {
+func TestAFormerClusterAddsNoOffsets(t *testing.T) {
 	published(t, func(t *testing.T, table *memoryTable, old *leader) {
 		lead(table, "b").apply(1, at{"p": 1, "q": 1}).serve(t.Context(), Request{TakeOver: true})
 		require.ErrorIs(t, old.apply(11, at{"p": 1, "q": 1, "new": 9}).run(1).failure, errConflict)
@@ -223,7 +223,7 @@ func TestX19AFormerClusterAddsNoOffsets(t *testing.T) {
 	})
 }
 
-func TestX19PublishRemovesALateWriteOfAFormerCluster(t *testing.T) {
+func TestPublishRemovesALateWriteOfAFormerCluster(t *testing.T) {
 	published(t, func(t *testing.T, table *memoryTable, _ *leader) {
 		l := lead(table, "b").apply(1, at{"p": 1})
 		l.serve(t.Context(), Request{TakeOver: true})

@@ -21,7 +21,7 @@ func gap() error {
 	return foreign.Stored([]byte("the WAL ends early")).Quote(plugin.Gap(errors.New("refused")))
 }
 
-func TestX12ASourceStaysAtAGapUntilAnOperatorDecides(t *testing.T) {
+func TestASourceStaysAtAGapUntilAnOperatorDecides(t *testing.T) {
 	for _, step := range []string{"open", "read"} {
 		for _, skip := range []bool{false, true} {
 			withRig(t, func(r *rig) {
@@ -49,7 +49,7 @@ func TestX12ASourceStaysAtAGapUntilAnOperatorDecides(t *testing.T) {
 	}
 }
 
-func TestX12ASourceStaysAtAGapThatTheClusterCannotRecord(t *testing.T) {
+func TestASourceStaysAtAGapThatTheClusterCannotRecord(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.fault = func(step string) error {
 			return map[string]error{"open": gap(), "propose": broken()}[step]

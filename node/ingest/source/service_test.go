@@ -323,7 +323,7 @@ func TestNonsenseFromAPluginIsRefused(t *testing.T) {
 	}
 }
 
-func TestSec06OnlyAConsumerSeesTheWordsOfASourcePlugin(t *testing.T) {
+func TestOnlyAConsumerSeesTheWordsOfASourcePlugin(t *testing.T) {
 	for consumer, want := range map[bool]string{false: "open: broken", true: "open: broken: 4111"} {
 		withRig(t, func(r *rig) {
 			r.consumer = consumer

@@ -36,7 +36,7 @@ type Members interface {
 }
 
 // ClusterLog is this node's log, extended by the older entries of other members. A node that got its state from a
-// snapshot has the log only from the floor on, but clients and jobs may read from the horizon on (F16). It is safe
+// snapshot has the log only from the floor on, but clients and jobs may read from the horizon on. It is safe
 // for concurrent use.
 type ClusterLog struct {
 	self    string

@@ -13,7 +13,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func TestF14TheEntryCacheCountsWhatDecodedEventsKeep(t *testing.T) {
+func TestTheEntryCacheCountsWhatDecodedEventsKeep(t *testing.T) {
 	const limit = 2 << 20
 	b := testbed.New(t)
 	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})

@@ -10,7 +10,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func TestSec22OnlyReadingOrDecodingAgainNeedsATurn(t *testing.T) {
+func TestOnlyReadingOrDecodingAgainNeedsATurn(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
 	old, tip := b.Send("orders", "a").Index, b.Send("orders", "b").Index

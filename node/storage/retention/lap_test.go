@@ -13,7 +13,7 @@ import (
 	"penstock/wal"
 )
 
-func TestSec03ABacklogLeavesALapItsSegments(t *testing.T) {
+func TestABacklogLeavesALapItsSegments(t *testing.T) {
 	b := testbed.New(t)
 	evil := b.Put(channel("evil", time.Hour, 1))
 	b.Send("evil", make([]string, 1000)...)
@@ -29,7 +29,7 @@ func TestSec03ABacklogLeavesALapItsSegments(t *testing.T) {
 }
 
 // The copies of one step need room, so it must not take 64 large events at once.
-func TestSec03AStepThroughLargeEventsIsShort(t *testing.T) {
+func TestAStepThroughLargeEventsIsShort(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("evil", time.Hour, 1))
 	large := testbed.Event("")
@@ -43,7 +43,7 @@ func TestSec03AStepThroughLargeEventsIsShort(t *testing.T) {
 }
 
 // A channel that wrote during a lap may be refused at its end. Then the log does not grow.
-func TestSec03ALapFollowsWhileDeliveredEventsFillTheLastRoom(t *testing.T) {
+func TestALapFollowsWhileDeliveredEventsFillTheLastRoom(t *testing.T) {
 	l := newSmallLog(t)
 	l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))

@@ -65,7 +65,7 @@ func (l *smallLog) fill(name string) (err error) {
 	return err
 }
 
-func TestSec03BacklogsLeaveRoomInTheLogForAnotherChannel(t *testing.T) {
+func TestBacklogsLeaveRoomInTheLogForAnotherChannel(t *testing.T) {
 	l := newSmallLog(t)
 	for _, name := range []string{"evil", "evil2", "evil3", "honest"} {
 		l.Put(channel(name, time.Hour, 1))
@@ -77,7 +77,7 @@ func TestSec03BacklogsLeaveRoomInTheLogForAnotherChannel(t *testing.T) {
 	require.NoError(t, l.offer("honest"))
 }
 
-func TestSec03DeliveredEventsBehindABacklogAreFreed(t *testing.T) {
+func TestDeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 	systems.Only(t)
 	l := newSmallLog(t)
 	evil := l.Put(channel("evil", time.Hour, 1))
@@ -98,7 +98,7 @@ func TestSec03DeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 	require.Equal(t, before, shown(t, l.Bed, evil.Index))
 }
 
-func TestSec21LargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
+func TestLargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
 	l := newSmallLog(t)
 	evil := l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))
@@ -115,7 +115,7 @@ func TestSec21LargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
 	}
 }
 
-func TestSec03TheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
+func TestTheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := channel("evil", time.Hour, 1), channel("honest", time.Hour, 1)
 	evil.Emitters = nil // nothing is pending, so only retention.keep holds the log
@@ -128,7 +128,7 @@ func TestSec03TheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	require.NoError(t, CheckShare(b.Machine, s, quiet, Demand{Bytes: 100}))
 }
 
-func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
+func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 	systems.Only(t)
 	const n = 1 << 16
 	b := testbed.New(t)
@@ -147,7 +147,7 @@ func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 	require.NoError(t, CheckShare(b.Machine, roomy, honest, Demand{}))
 }
 
-func TestSec03DropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
+func TestDropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
 	for cause, limit := range map[string]func(*LogKeeper, *bedLog){
 		"the log is full":              func(_ *LogKeeper, l *bedLog) { l.stats.MaxBytes = l.stats.RetainedBytes / 3 * 4 },
 		"dead_letter.max_open reached": func(k *LogKeeper, _ *bedLog) { k.MaxOpen = 1000 },
@@ -199,7 +199,7 @@ func TestDropOldestMakesOnlyTheLargestHolderGiveUpDeliveries(t *testing.T) {
 }
 
 // The worst case is one outcome for each letter, with the longest reason. limits.md states the results.
-func TestSec03ARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
+func TestARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
 	const n = 10_000
 	for kind, most := range map[delivery.Kind]int64{delivery.Dead: 900, delivery.Failed: 700} {
 		b := testbed.New(t)
@@ -228,7 +228,7 @@ func TestSec03ARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
 	}
 }
 
-func TestF14ClosedLettersCountWhileTheirRangeKeepsThem(t *testing.T) {
+func TestClosedLettersCountWhileTheirRangeKeepsThem(t *testing.T) {
 	b := testbed.New(t)
 	ch := b.Put(channel("c", 1, 1))
 	b.Fail("c", 1601)

@@ -14,7 +14,7 @@ func TestHelmTestPasses(t *testing.T) {
 	require.Equal(t, 3, strings.Count(follow(t, "helm test"), "Succeeded"))
 }
 
-func TestX27AUserSendsAndExportsTheDeadLettersOfAllNodes(t *testing.T) {
+func TestAUserSendsAndExportsTheDeadLettersOfAllNodes(t *testing.T) {
 	begin(t)
 	shell(t, `penstock channel apply -f - <<END
 channels:
@@ -31,7 +31,7 @@ END
 	require.Equal(t, "3", shell(t, "wc -l < dead-letters.ndjson"))
 }
 
-func TestX24Q33AnUpgradePausesBetweenPodsAndGivesThemARole(t *testing.T) {
+func TestAnUpgradePausesBetweenPodsAndGivesThemARole(t *testing.T) {
 	begin(t)
 	follow(t, "Upgrade")
 	at := func(pod int, path string) time.Time {
@@ -54,7 +54,7 @@ func processOf(pod string) string {
 	return "$(grep -lsz ^PENSTOCK_NODE_ID=" + pod + "$ /proc/[0-9]*/environ | cut -d/ -f3)"
 }
 
-func TestX22ATypoInTheConfigurationReachesNoHealthyPod(t *testing.T) {
+func TestATypoInTheConfigurationReachesNoHealthyPod(t *testing.T) {
 	begin(t)
 	const typo = "helm -n events upgrade prod deploy/helm/penstock --reuse-values --set config.wal.max_byte=1GiB"
 	before := ofPod(t, "prod-2", ".metadata.uid")
@@ -77,7 +77,7 @@ func TestALostVolumeIsReplaced(t *testing.T) {
 	follow(t, "A lost volume")
 }
 
-func TestX23APodLeavesADeadHost(t *testing.T) {
+func TestAPodLeavesADeadHost(t *testing.T) {
 	begin(t)
 	host := ofPod(t, "prod-1", ".spec.nodeName")
 	shell(t, "ip link set "+host+" down")
@@ -86,13 +86,13 @@ func TestX23APodLeavesADeadHost(t *testing.T) {
 	shell(t, "ip link set "+host+" up; kubectl uncordon "+host)
 }
 
-func TestX25ABackupIsRestoredAsPrinted(t *testing.T) {
+func TestABackupIsRestoredAsPrinted(t *testing.T) {
 	begin(t)
 	follow(t, "Back up")
 	follow(t, "Restore")
 }
 
-func TestX26AClusterIsRecoveredFromOnePod(t *testing.T) {
+func TestAClusterIsRecoveredFromOnePod(t *testing.T) {
 	begin(t)
 	shell(t, `kubectl -n events delete pvc {data,dead-letters}-prod-{1,2} --wait=false
 		kubectl -n events delete pod prod-1 prod-2 --grace-period=1
@@ -103,7 +103,7 @@ func TestX26AClusterIsRecoveredFromOnePod(t *testing.T) {
 }
 
 // The tunnel hangs, as it does by itself on a busy machine.
-func TestX21TheDrillPassesAlthoughATunnelHangs(t *testing.T) {
+func TestTheDrillPassesAlthoughATunnelHangs(t *testing.T) {
 	begin(t)
 	shell(t, `(until kubectl -n penstock-drill get pod drill-test-ready; do sleep 1; done
 		pkill -STOP -f 'port-forward.*pod/drill-[0]' && touch stopped) >/dev/null 2>&1 &`)

@@ -78,8 +78,8 @@ func (t *Table) Owner(ctx context.Context) (offsets.Item, error) {
 	return t.get(ctx, offsets.Through)
 }
 
-// get returns the zero Item if there is none. A write to a table without the sort key succeeds, and replaces other items
-// (X17). But a read must name exactly the table's keys, so it tests them, and needs no right to describe the table.
+// get returns the zero Item if there is none. A write to a table without the sort key succeeds, and replaces other items.
+// But a read must name exactly the table's keys, so it tests them, and needs no right to describe the table.
 func (t *Table) get(ctx context.Context, key offsets.Key) (offsets.Item, error) {
 	a := encode(t.cfg.ClusterName, offsets.Item{Key: key}, time.Time{})
 	out, err := t.client.GetItem(ctx, &dynamodb.GetItemInput{

@@ -107,7 +107,7 @@ func TestTheLayoutAndTheFenceHoldOnDynalite(t *testing.T) {
 	t.Run("race", TestRacingLeadersLeaveTheNewestValue)
 }
 
-func TestX17ATableWithOtherKeysIsRefused(t *testing.T) {
+func TestATableWithOtherKeysIsRefused(t *testing.T) {
 	systems.Only(t)
 	for _, keys := range [][]string{{"pk S"}, {"sk S"}, {"pk S", "sk N"}, {"pk S", "id S"}} {
 		table := open(t, testtable.StartWithKeys(t, keys...), "prod")

@@ -49,8 +49,8 @@ func requireKept(t *testing.T, data []byte, e *Event, about string) {
 	require.Equal(t, string(structured.Data), string(list[1].Data), about)
 }
 
-// Case B03: numbers are never decoded, so they cannot change.
-func TestB03NumbersAreKeptAsWritten(t *testing.T) {
+// Numbers are never decoded, so they cannot change.
+func TestNumbersAreKeptAsWritten(t *testing.T) {
 	for _, n := range []string{
 		"228930314431312345", "9007199254740993", "-0", "1e400", "0.1000", "1234567890123456789012345678901234567890", "-1.5E-0007",
 	} {
@@ -66,9 +66,9 @@ func TestB03NumbersAreKeptAsWritten(t *testing.T) {
 	}
 }
 
-// Case B05: invalid UTF-8 is refused with its position, and never silently dropped with the bytes after it. In non-JSON
+// Invalid UTF-8 is refused with its position, and never silently dropped with the bytes after it. In non-JSON
 // data it is kept. The other events are refused too, because a request is all or nothing.
-func TestB05InvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
+func TestInvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
 	for name, c := range map[string]struct {
 		value string
 		ok    bool
@@ -108,9 +108,9 @@ func TestB05InvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
 	require.Equal(t, "caf\xe1 and more", string(back.Data))
 }
 
-// Case B11, as far as this package decides it: two events with the same producer id in one request have the same dedup
+// Two events with the same producer id in one request have the same dedup
 // key. The content hash distinguishes a repeat from a conflict.
-func TestB11RepeatsInOneRequestShareTheirKey(t *testing.T) {
+func TestRepeatsInOneRequestShareTheirKey(t *testing.T) {
 	make := func(id, data string) Event {
 		return Event{ID: id, Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON}
 	}
@@ -129,9 +129,9 @@ func TestB11RepeatsInOneRequestShareTheirKey(t *testing.T) {
 	require.NotEqual(t, key(0), key(3))
 }
 
-// Case S16: all modes follow the same rules. They refuse a byte order mark before JSON, a repeated envelope key and a
+// All modes follow the same rules. They refuse a byte order mark before JSON, a repeated envelope key and a
 // repeated header. They keep a repeated key in the data.
-func TestS16ByteOrderMarksAndRepeatedKeys(t *testing.T) {
+func TestByteOrderMarksAndRepeatedKeys(t *testing.T) {
 	const bom = "\xef\xbb\xbf"
 	const one = `{"specversion":"1.0","id":"1","source":"s","type":"t","data":1}`
 	for contentType, body := range map[string]string{

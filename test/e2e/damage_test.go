@@ -20,11 +20,11 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// B30: the last record of a node's log is half written (zeros from some byte on), truncated, or has a flipped bit. The
+// The last record of a node's log is half written (zeros from some byte on), truncated, or has a flipped bit. The
 // node returns within 30 s with all acknowledged events, and never loops over the record. It stops within 10 s of
 // SIGTERM, even while it waits for its peers. TestEachTruncationOfALogIsClassified in package wal covers every byte
 // offset.
-func TestB30NodeRecoversFromATornOrTruncatedLog(t *testing.T) {
+func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -83,10 +83,10 @@ func TestB30NodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 	checkStored(t, g, "torn", acked)
 }
 
-// B31: zeros at the end of the log, empty side files, and a zeroed page in a key-value store. The node rebuilds derived
+// Zeros at the end of the log, empty side files, and a zeroed page in a key-value store. The node rebuilds derived
 // files within 10 s. If the file holds its identity or vote, it names the file and exits with code 10. It never panics
 // or shows empty events. With the file restored, its state equals that of its peers.
-func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
+func TestZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -157,10 +157,10 @@ func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	}
 }
 
-// This is the second half of B32. Between each request and its 200, strace must see at least two of three nodes
+// Between each request and its 200, strace must see at least two of three nodes
 // complete an fdatasync of the log. The jepsen nemeses power-all and power-some cover the first half: all nodes lose
 // their unsynced data at once.
-func TestB32EachAckFollowsAnFsyncOnAMajority(t *testing.T) {
+func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 	t.Parallel()
 	requireStrace(t)
 	g := startGroup(t, options{})
@@ -205,10 +205,10 @@ func TestB32EachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 	t.Logf("%d acknowledgements, each behind an fdatasync of two logs", len(acks))
 }
 
-// B39: a follower, then the leader, loses its disk and starts under the same id. It exits with code 11 and names the
+// A follower, then the leader, loses its disk and starts under the same id. It exits with code 11 and names the
 // remedy. It never votes or panics, even when only two nodes are up. No event is lost, and the node returns under a new
 // id.
-func TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
+func TestAWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})

@@ -20,11 +20,11 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// B29 and S18: a node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes
+// A node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes
 // snapshots under load. Each start is ready in time, and no acknowledged event is lost. Equal state hashes show that no
 // node applied an entry twice. Only deliveries in flight at a kill may repeat. Finally the test deletes a node's oldest
 // segment, and the node fetches it from its peers.
-func TestB29S18NodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
+func TestNodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	systems.Only(t)
 	rounds := scale(t, 200, 8)
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"})
@@ -77,10 +77,10 @@ func TestB29S18NodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	waitApplied(t, g)
 }
 
-// B38: a follower is down while far more is written than the log keeps. It returns under full load, with frequent
+// A follower is down while far more is written than the log keeps. It returns under full load, with frequent
 // snapshots and little trailing log. It catches up with at most two snapshot installations, and producers do not
 // notice.
-func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
+func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 	systems.Only(t)
 	away := scale(t, 60_000, 3000)
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", trailing: 16})
@@ -118,9 +118,9 @@ func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
 	}
 }
 
-// TestB58ARestartWithALargeBacklogTakesLittleMemory is B58: with 2 GiB pending (scaled without PENSTOCK_FULL=1) a node
+// With 2 GiB pending (scaled without PENSTOCK_FULL=1) a node
 // is ready within 60 s of a restart and under 512 MiB, and takes events while the backlog drains.
-func TestB58ARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
+func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 2048, 64) * mib
 	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
@@ -166,10 +166,10 @@ func TestB58ARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	require.Less(t, most, int64(512*mib))
 }
 
-// S10 for whole nodes: a burst at ten times the normal rate fills the state file with keys that later expire. It lasts
+// A burst at ten times the normal rate fills the state file with keys that later expire. It lasts
 // 10 minutes (scaled without PENSTOCK_FULL=1). Within ten minutes, the p99 of ingest is back within 1.5 times its old
 // value. A second burst reuses the space in the file. fsm/checkpoint tests the writes of a checkpoint.
-func TestS10ABurstDoesNotSlowIngestAfterIt(t *testing.T) {
+func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	systems.Only(t)
 	burst := time.Duration(scale(t, 600, 5)) * time.Second
 	window := burst / 5

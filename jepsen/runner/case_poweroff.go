@@ -15,14 +15,14 @@ const (
 	b45Terms  = 5
 )
 
-func caseB45(ctx context.Context, o Options, rounds int, _ time.Duration) error {
-	return onCluster(ctx, o, "B45", func(r *run) error {
+func powerOffAll(ctx context.Context, o Options, rounds int, _ time.Duration) error {
+	return onCluster(ctx, o, "power-off-all", func(r *run) error {
 		acked := map[string]string{}
 		orders := [][]int{{0, 1, 2}, {1, 2, 0}, {0, 2, 1}, {2, 1, 0}, {1, 0, 2}, {2, 0, 1}}
 		for round := range rounds {
 			order := orders[round%len(orders)]
 			bounded, cancel := context.WithTimeout(ctx, 90*time.Second)
-			err := r.roundB45(bounded, order, round, round/len(orders)%2 == 1, acked)
+			err := r.powerOffRound(bounded, order, round, round/len(orders)%2 == 1, acked)
 			cancel()
 			if err != nil {
 				return fmt.Errorf("round %d, order %v: %w", round+1, order, err)
@@ -32,9 +32,9 @@ func caseB45(ctx context.Context, o Options, rounds int, _ time.Duration) error 
 	})
 }
 
-// roundB45 cuts the power of one node after the other while writes go on, starts the first two to go (or all,
+// powerOffRound cuts the power of one node after the other while writes go on, starts the first two to go (or all,
 // at once), and wants everything that was acknowledged from those that are up.
-func (r *run) roundB45(ctx context.Context, order []int, round int, atOnce bool, acked map[string]string) error {
+func (r *run) powerOffRound(ctx context.Context, order []int, round int, atOnce bool, acked map[string]string) error {
 	nodes := r.cluster.Nodes()
 	if err := r.healthy(ctx); err != nil {
 		return err
@@ -95,7 +95,7 @@ func (r *run) roundB45(ctx context.Context, order []int, round int, atOnce bool,
 	if after-before > b45Terms {
 		return fmt.Errorf("the term rose by %d, want at most %d", after-before, b45Terms)
 	}
-	r.say("B45 round %d order %v up %d: write after %v, term +%d, %d acked in all", round+1, order, len(up), took, after-before, len(acked))
+	r.say("power-off-all round %d order %v up %d: write after %v, term +%d, %d acked in all", round+1, order, len(up), took, after-before, len(acked))
 	return nil
 }
 

@@ -18,9 +18,9 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// S10: a burst inflates the file. After its rows are deleted, most pages are free. A commit must not write the list of
+// A burst inflates the file. After its rows are deleted, most pages are free. A commit must not write the list of
 // free pages: a small checkpoint writes as little as before, and the file stops growing.
-func TestS10ABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
+func TestABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
 	systems.Only(t)
 	path := filepath.Join(t.TempDir(), "fsm.db")
 	s, err := Open(path, Config{})

@@ -44,7 +44,7 @@ func (o *ordered) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // The destination fails every 50th request once, and retries are slower than new events. The leader and the owner
 // change in the middle. In the ordered modes, no event first arrives after a later event with the same key.
-func TestB13NoInversionAcrossALeaderChange(t *testing.T) {
+func TestNoInversionAcrossALeaderChange(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -127,7 +127,7 @@ func comparePositions(a, b string) int {
 // One event meets each fault: an unknown host, a closed port, a reset after accept, an untrusted certificate, a
 // redirect loop, and an invalid event. Network faults are transient, and their reason names them. Their events are
 // delivered after the repair. A SIGTERM during a request costs no attempt.
-func TestB20FaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
+func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
@@ -221,7 +221,7 @@ func TestB20FaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 
 // Events failed at one of three destinations. The owner dies in the middle of 50 replays. The rest can be replayed
 // afterwards, the other two destinations see nothing, and the intent closes as unknown.
-func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
+func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{})
@@ -292,7 +292,7 @@ func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T
 // Ten destinations get 200 events a second. First all are healthy. Then one always fails, beside one slow destination
 // and later three. The latency of the healthy destinations and of the producer's answers must not rise. Only the bad
 // destinations have a backlog, and the failing one catches up when it recovers.
-func TestB56SlowAndFailingDestinationsDelayNoOther(t *testing.T) {
+func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{})

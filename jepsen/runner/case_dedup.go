@@ -12,12 +12,12 @@ import (
 	"penstock/jepsen/workload"
 )
 
-func caseB10(ctx context.Context, o Options, _ int, _ time.Duration) error {
+func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error {
 	o.Keep = "0s"
 	o.Snapshot = "1MiB"
 	o.Segment = "1MiB"
 	o.Trailing = 16
-	return onCluster(ctx, o, "B10", func(r *run) error {
+	return onCluster(ctx, o, "lasting-dedup", func(r *run) error {
 		first, err := r.write(ctx, "b10", 0, 1000)
 		if err != nil {
 			return err
@@ -48,7 +48,7 @@ func caseB10(ctx context.Context, o Options, _ int, _ time.Duration) error {
 			if l.Accepted != before.Accepted {
 				return fmt.Errorf("%s: %d events were stored, now it is %d", when, before.Accepted, l.Accepted)
 			}
-			r.say("B10 %s: all 1000 are duplicates of the first", when)
+			r.say("lasting-dedup %s: all 1000 are duplicates of the first", when)
 			return nil
 		}
 		if err := again("before a restart"); err != nil {

@@ -19,7 +19,7 @@ import (
 
 // The test forces leader changes by transfer, pause and kill. It retries every non-2xx with the same ids. Each id is
 // stored once, and every definite answer proves true.
-func TestB43RetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
+func TestRetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -56,7 +56,7 @@ func TestB43RetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 
 // The nodes lose power 200 ms apart. Any majority that returns must elect a leader with the newest log. The test
 // repeats this in different orders.
-func TestB45AnyTwoElectTheNewestLog(t *testing.T) {
+func TestAnyTwoElectTheNewestLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -97,7 +97,7 @@ func TestB45AnyTwoElectTheNewestLog(t *testing.T) {
 
 // Idle keep-alive clients, a slow upload and a hanging webhook do not keep the process alive. Readiness turns false
 // first, and the upload gets a definite answer. A second signal speeds up the shutdown.
-func TestB48ShutdownEndsInTime(t *testing.T) {
+func TestShutdownEndsInTime(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{drain: "8s"})
@@ -191,7 +191,7 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 
 // The node exits within 3 s, and the error names the setting and its allowed values. The failed start leaves nothing
 // that blocks the next one.
-func TestB49BadSettingsEndTheStartWithOneLine(t *testing.T) {
+func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, options{})
 	p := g.nodes[0]
@@ -252,7 +252,7 @@ func TestB49BadSettingsEndTheStartWithOneLine(t *testing.T) {
 
 // After SIGKILL the lock is free, even if another process has the old pid. A second live process on the same directory
 // exits with code 12.
-func TestS05LeftOverLockDoesNotBlock(t *testing.T) {
+func TestLeftOverLockDoesNotBlock(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	p := g.nodes[0]

@@ -12,8 +12,8 @@ import (
 	"penstock/jepsen/workload"
 )
 
-func caseS15(ctx context.Context, o Options, _ int, hold time.Duration) error {
-	return onCluster(ctx, o, "S15", func(r *run) error {
+func isolatedFollower(ctx context.Context, o Options, _ int, hold time.Duration) error {
+	return onCluster(ctx, o, "isolated-follower", func(r *run) error {
 		if err := r.healthy(ctx); err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func caseS15(ctx context.Context, o Options, _ int, hold time.Duration) error {
 		case r.obs.Term() != term:
 			return fmt.Errorf("the term was %d and is %d", term, r.obs.Term())
 		}
-		r.say("S15: leader %s kept term %d, longest gap %v", leader, term, longest.Round(time.Millisecond))
+		r.say("isolated-follower: leader %s kept term %d, longest gap %v", leader, term, longest.Round(time.Millisecond))
 		return nil
 	})
 }

@@ -16,8 +16,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// R06: idle connections try to use up the process's descriptors, while the log and an emitter need new files.
-func TestR06IdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
+// Idle connections try to use up the process's descriptors, while the log and an emitter need new files.
+func TestIdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{nodes: 1, openFiles: 150, segmentBytes: "1MiB"})
 	p, out := g.nodes[0], filepath.Join(t.TempDir(), "out")

@@ -10,10 +10,10 @@ import (
 	"penstock/client"
 )
 
-// F08: every documented route that changes state reads its whole body, or refuses it and names the position. The bad
+// Every documented route that changes state reads its whole body, or refuses it and names the position. The bad
 // bodies have a second object (as jq sends them), trailing garbage, an unknown key or a repeated key. A route that
 // takes no body refuses one.
-func TestF08NoRouteIgnoresPartOfABody(t *testing.T) {
+func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	p, ctx := g.nodes[0], context.Background()

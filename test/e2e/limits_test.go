@@ -24,7 +24,7 @@ import (
 
 // A body over the limit gets 413 at once, and one just under it is stored whole. Memory stays bounded, no election
 // happens, and a light producer keeps working.
-func TestB08HugeBodiesAreRefusedEarly(t *testing.T) {
+func TestHugeBodiesAreRefusedEarly(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
 	c := g.client()
@@ -209,7 +209,7 @@ func (l *light) p99() time.Duration {
 }
 
 // 50k distinct sources, types, ids, paths, agents and methods make no series.
-func TestB51SeriesAreBoundedByConfiguration(t *testing.T) {
+func TestSeriesAreBoundedByConfiguration(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})

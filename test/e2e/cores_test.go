@@ -134,14 +134,14 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 
 // Small requests need no core of their own. Without a price for them, a few hundred pipelining clients cost the
 // leadership and the leases.
-func TestSec01PipelinedRequestsDoNotCostTheLeadership(t *testing.T) {
+func TestPipelinedRequestsDoNotCostTheLeadership(t *testing.T) {
 	systems.Only(t)
 	t.Run("without a token", crowd{of: 300, pipelined: 100, make: bare("GET", "/healthz")}.attack)
 	t.Run("with a token", crowd{of: 300, pipelined: 100, role: "viewer", make: bare("GET", "/v1/jobs?stale=1")}.attack)
 }
 
 // Each of these requests made a follower ask the leader, in the slots of the lease renewals.
-func TestSec05WebhooksForAMissingChannelCostNoLease(t *testing.T) {
+func TestWebhooksForAMissingChannelCostNoLease(t *testing.T) {
 	systems.Only(t)
 	crowd{of: 850, pipelined: 4, make: bare("POST", "/v1/channels/nope/inbound")}.attack(t)
 }

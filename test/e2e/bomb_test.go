@@ -84,7 +84,7 @@ func (p *process) cpu() time.Duration {
 // The size limit applies while the node decodes. It answers 413 as soon as the decoded bytes pass the limit. Memory and
 // time stay bounded for 10 requests at once, with and without credentials. An unknown encoding gets 415, a wrong
 // checksum gets 400, and nothing is stored.
-func TestB53CompressionBombsAreRefusedWhileDecoding(t *testing.T) {
+func TestCompressionBombsAreRefusedWhileDecoding(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)

@@ -12,7 +12,7 @@ import (
 	"penstock/client"
 )
 
-// R12: a channel is deleted and created again during penstock tail -f. The command must show the new channel's events,
+// A channel is deleted and created again during penstock tail -f. The command must show the new channel's events,
 // or exit with the reason. It must not skip the first new events silently.
 func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	t.Parallel()

@@ -21,7 +21,7 @@ import (
 )
 
 // No scanner's line limit applies to the body, the log, the answer or the dead-letter volume.
-func TestB01LongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
+func TestLongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -85,7 +85,7 @@ func TestB01LongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 }
 
 // No number goes through a float.
-func TestB03NumbersArriveAsTheyWereSent(t *testing.T) {
+func TestNumbersArriveAsTheyWereSent(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	hook := startReceiver(t)
@@ -129,7 +129,7 @@ func deadLetterFiles(t *testing.T, g *group) string {
 }
 
 // The node never drops the rest of a body silently, and neighbouring events are unaffected.
-func TestB05BadUTF8IsRefusedWithItsPosition(t *testing.T) {
+func TestBadUTF8IsRefusedWithItsPosition(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	hook := startReceiver(t)
@@ -174,7 +174,7 @@ func TestB05BadUTF8IsRefusedWithItsPosition(t *testing.T) {
 }
 
 // The first wins, the later ones are duplicates (a conflict where the content differs), and nothing halts.
-func TestB11RepeatedIDsInOneBatch(t *testing.T) {
+func TestRepeatedIDsInOneBatch(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -227,7 +227,7 @@ func TestB11RepeatedIDsInOneBatch(t *testing.T) {
 
 // Ingest, dedup and delivery follow one rule. Repeated keys in the data are kept unchanged. A repeated event attribute
 // or a byte order mark is refused with its position.
-func TestS16RepeatedKeysAndByteOrderMark(t *testing.T) {
+func TestRepeatedKeysAndByteOrderMark(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	hook := startReceiver(t)
