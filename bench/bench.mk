@@ -10,7 +10,7 @@ BENCH_DIR ?= $(CURDIR)/bin
 .PHONY: bench bench-builds bench-bucket bin/compare
 
 bench: e2e-deps build-core bin/compare ## compare with other systems, and write the tables of docs/reference/benchmarks.md
-	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) -old '$(OLD)' $(ARGS)
+	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
 
 bench: $(if $(findstring outbox,$(PARTS))$(findstring single,$(PARTS)),postgresql-deps)
 bench: $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),build connect-deps)

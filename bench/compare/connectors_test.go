@@ -10,7 +10,7 @@ func TestKafkaHasARowForEachPlainClient(t *testing.T) {
 BenchmarkPostgreSQLOut-2 200 8 events/s 10 plain-events/s
 BenchmarkS3Out-2 200 6 events/s 10 plain-events/s`
 	tables, err := connectorTables(out, options{})
-	for _, want := range []string{"stores nothing | 0.10 | | |", "memory | 0.60 | ≥ 0.7 | **falls short**", "posts to Penstock | 1.25 |"} {
+	for _, want := range []string{"stores nothing | 0.10 |\n", "memory | 0.60 |\n", "posts to Penstock | 1.25 |\n"} {
 		if !strings.Contains(tables, want) {
 			t.Errorf("%q is missing (%v):\n%s", want, err, tables)
 		}

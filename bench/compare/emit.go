@@ -59,7 +59,7 @@ func compareEmit(ctx context.Context, o options) (string, error) {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(&b, "\nThe ratios compare medians of %d alternating runs.\n%s\n\n%s", emitRounds, o.host, claimTable(append(cost, slow)))
+		fmt.Fprintf(&b, "\nThe ratios compare medians of %d alternating runs.\n%s\n\n%s", emitRounds, o.host, ratioTable(append(cost, slow)))
 		return nil
 	})
 	return b.String(), err
@@ -117,7 +117,7 @@ func (p *penstock) emit(ctx context.Context, o options, r emitRow) (emission, er
 }
 
 // deliveryCost measures how much each kind of emitter slows down ingest.
-func (p *penstock) deliveryCost(ctx context.Context, o options, receiver string) ([]claim, error) {
+func (p *penstock) deliveryCost(ctx context.Context, o options, receiver string) ([]ratio, error) {
 	rates := map[string][]float64{}
 	for round := range emitRounds {
 		for _, kind := range []string{"none", "file", "webhook"} {
@@ -130,9 +130,9 @@ func (p *penstock) deliveryCost(ctx context.Context, o options, receiver string)
 		}
 	}
 	bare := median(rates["none"])
-	return []claim{
-		{"ingest of 10 × 100 with full delivery to files ÷ without", median(rates["file"]) / bare, false, 0.8},
-		{"ingest of 10 × 100 with full delivery to a webhook, 100 per request ÷ without", median(rates["webhook"]) / bare, false, 0.8},
+	return []ratio{
+		{"ingest of 10 × 100 with full delivery to files ÷ without", median(rates["file"]) / bare},
+		{"ingest of 10 × 100 with full delivery to a webhook, 100 per request ÷ without", median(rates["webhook"]) / bare},
 	}, nil
 }
 
@@ -198,7 +198,7 @@ func allDelivered(ctx context.Context, c *client.Client, channel, except string)
 
 // slowOfTwenty lets 20 emitters deliver the same events, with and without a slow one among them, and compares how long the other 19
 // take.
-func (p *penstock) slowOfTwenty(ctx context.Context, o options, receiver string) (claim, error) {
+func (p *penstock) slowOfTwenty(ctx context.Context, o options, receiver string) (ratio, error) {
 	took := map[string][]float64{}
 	for round := range emitRounds {
 		for _, first := range []string{"fast", "slow"} {
@@ -206,13 +206,13 @@ func (p *penstock) slowOfTwenty(ctx context.Context, o options, receiver string)
 				return p.twenty(ctx, fmt.Sprintf("twenty-%s-%d", first, round), receiver, first)
 			})
 			if err != nil {
-				return claim{}, err
+				return ratio{}, err
 			}
 			fmt.Fprintf(os.Stderr, "19 emitters beside a %s one: %.2f s\n", first, seconds)
 			took[first] = append(took[first], seconds)
 		}
 	}
-	return claim{"time of 19 emitters beside a slow one (1 s per answer) ÷ beside a fast one", median(took["slow"]) / median(took["fast"]), true, 1.1}, nil
+	return ratio{"time of 19 emitters beside a slow one (1 s per response) ÷ beside a fast one", median(took["slow"]) / median(took["fast"])}, nil
 }
 
 func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (float64, error) {

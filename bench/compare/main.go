@@ -47,7 +47,7 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.StringVar(&o.old, "old", "", "an older penstock, with its penstock-connect beside it, for the parts single, slow, builds, connectors and traces")
+	flag.StringVar(&o.old, "old", "", "the penstock that the part builds compares with")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
 	flag.IntVar(&o.rounds, "rounds", 5, "repetitions in the parts single, slow, ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")

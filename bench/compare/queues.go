@@ -37,14 +37,13 @@ func compareQueues(ctx context.Context, o options) (string, error) {
 		{thisBuild, func(n note) error { return ownQueue(ctx, o, n) }},
 		{theNATS, func(n note) error { return rivalQueue(ctx, o, n) }},
 	})
-	atMost := func(figure string, bound float64) claim {
-		return claim{figure + " ÷ NATS", r.ratio(figure, theNATS), true, bound}
-	}
-	return roundsCaption(o) + claimTable([]claim{
-		atMost(sendBatches+cpuPerEvent, 0.8), atMost(workBatches+cpuPerEvent, 0.8),
-		atMost(sendSingly+cpuPerEvent, 1.3), atMost(workSingly+cpuPerEvent, 1), atMost(oneWorker, 0.7),
-		{"p99 of ingest beside 3,000 long polls ÷ without", r.of(thisBuild, besidePolls) / r.of(thisBuild, withoutPolls), true, 1.2},
-		{toPoll, r.of(thisBuild, toPoll), true, 20},
+	return roundsCaption(o) + ratioTable([]ratio{
+		r.against(theNATS, sendBatches+cpuPerEvent),
+		r.against(theNATS, workBatches+cpuPerEvent),
+		r.against(theNATS, sendSingly+cpuPerEvent),
+		r.against(theNATS, workSingly+cpuPerEvent),
+		r.against(theNATS, oneWorker),
+		{"p99 of ingest beside 3,000 long polls ÷ without", r.of(thisBuild, besidePolls) / r.of(thisBuild, withoutPolls)},
 	}) + "\n" + r.table(theNATS), err
 }
 

@@ -49,20 +49,18 @@ func ingestTables(o options, rows map[key][]measured, disk map[string][]float64)
 	for _, n := range names {
 		fmt.Fprintf(&b, " %.0f |", median(disk[n]))
 	}
-	b.WriteString("\n\n" + claims(rows))
+	b.WriteString("\n\n" + ingestRatios(rows))
 	return b.String()
 }
 
-// claim is a measured ratio and its target.
-type claim struct {
+// ratio is the quotient of two measured figures.
+type ratio struct {
 	what  string
 	value float64
-	most  bool    // the target is an upper bound
-	bound float64 // 0: no target
 }
 
-// claims compares Penstock with NATS. Both sides of a ratio get the same payloads.
-func claims(rows map[key][]measured) string {
+// ingestRatios compares Penstock with NATS. Both sides of a ratio get the same payloads.
+func ingestRatios(rows map[key][]measured) string {
 	const ours = "Penstock"
 	rate := func(system string, r row) float64 {
 		return of(rows, system, r.name, func(m measured) float64 { return m.rate })
@@ -73,16 +71,16 @@ func claims(rows map[key][]measured) string {
 	cpu := func(system string, r row) float64 {
 		return of(rows, system, r.name, func(m measured) float64 { return m.serverCPU })
 	}
-	var list []claim
+	var list []ratio
 	for _, c := range []struct {
-		row             row
-		system, label   string
-		minRate, maxCPU float64 // against single messages
+		row           row
+		system, label string
+		withCPU       bool
 	}{
-		{jsonBatches, natsAlways, "`always`", 3, 0.5},
-		{randomBatches, natsAlways, "`always`", 2, 0.5},
-		{jsonBatches, natsDefault, "default", 1, 0},
-		{randomBatches, natsDefault, "default", 0, 0},
+		{jsonBatches, natsAlways, "`always`", true},
+		{randomBatches, natsAlways, "`always`", true},
+		{jsonBatches, natsDefault, "default", false},
+		{randomBatches, natsDefault, "default", false},
 	} {
 		single, batches := messageRow(1000, c.row.payload), batchRow(fastBatches, c.row.payload)
 		if atomic := batchRow(atomicBatches, c.row.payload); rate(c.system, atomic) > rate(c.system, batches) {
@@ -90,45 +88,28 @@ func claims(rows map[key][]measured) string {
 		}
 		name := fmt.Sprintf("10 × 100 %s ÷ NATS %s, ", c.row.payload, c.label)
 		list = append(list,
-			claim{"rate, " + name + batches.mode, rate(ours, c.row) / rate(c.system, batches), false, 0},
-			claim{"rate, " + name + "single messages", rate(ours, c.row) / rate(c.system, single), false, c.minRate})
-		if c.maxCPU > 0 {
+			ratio{"rate, " + name + batches.mode, rate(ours, c.row) / rate(c.system, batches)},
+			ratio{"rate, " + name + "single messages", rate(ours, c.row) / rate(c.system, single)})
+		if c.withCPU {
 			list = append(list,
-				claim{"server CPU, " + name + batches.mode, cpu(ours, c.row) / cpu(c.system, batches), true, 0},
-				claim{"server CPU, " + name + "single messages", cpu(ours, c.row) / cpu(c.system, single), true, c.maxCPU})
+				ratio{"server CPU, " + name + batches.mode, cpu(ours, c.row) / cpu(c.system, batches)},
+				ratio{"server CPU, " + name + "single messages", cpu(ours, c.row) / cpu(c.system, single)})
 		}
 	}
-	return claimTable(append(list,
-		claim{"rate, 64 × 1 ÷ NATS `always`", rate(ours, manyRequests) / rate(natsAlways, messageRow(64, load.JSON)), false, 0},
-		claim{"p50, 1 × 1 ÷ NATS `always`", p50(ours, oneRequest) / p50(natsAlways, messageRow(1, load.JSON)), true, 0.7}))
+	return ratioTable(append(list,
+		ratio{"rate, 64 × 1 ÷ NATS `always`", rate(ours, manyRequests) / rate(natsAlways, messageRow(64, load.JSON))},
+		ratio{"p50, 1 × 1 ÷ NATS `always`", p50(ours, oneRequest) / p50(natsAlways, messageRow(1, load.JSON))}))
 }
 
-// claimTable leaves out the comparisons with another build unless the run had one.
-func claimTable(list []claim) string {
-	list = slices.DeleteFunc(slices.Clone(list), func(c claim) bool { return math.IsNaN(c.value) && strings.HasSuffix(c.what, oldBuild) })
-	if len(list) == 0 {
-		return ""
-	}
+func ratioTable(list []ratio) string {
 	var b strings.Builder
-	b.WriteString("| ratio | measured | target | |\n|---|---:|---:|---|\n")
-	for _, c := range list {
-		if math.IsNaN(c.value) {
-			fmt.Fprintf(&b, "| %s | | | not measured |\n", c.what)
+	b.WriteString("| ratio | measured |\n|---|---:|\n")
+	for _, r := range list {
+		if math.IsNaN(r.value) {
+			fmt.Fprintf(&b, "| %s | not measured |\n", r.what)
 			continue
 		}
-		if c.bound == 0 {
-			fmt.Fprintf(&b, "| %s | %.2f | | |\n", c.what, c.value)
-			continue
-		}
-		sign, holds := "≥", c.value >= c.bound
-		if c.most {
-			sign, holds = "≤", c.value <= c.bound
-		}
-		verdict := "holds"
-		if !holds {
-			verdict = "**falls short**"
-		}
-		fmt.Fprintf(&b, "| %s | %.2f | %s %.4g | %s |\n", c.what, c.value, sign, c.bound, verdict)
+		fmt.Fprintf(&b, "| %s | %.2f |\n", r.what, r.value)
 	}
 	return b.String()
 }

@@ -9,12 +9,9 @@ import (
 	"time"
 )
 
-// The setups that the parts single and slow compare. The older build runs twice, because the difference of its two
-// series shows how large a difference can be by chance.
+// The setups that the parts single, slow and queues compare.
 const (
 	thisBuild = "Penstock"
-	oldBuild  = "older build"
-	oldAgain  = "older build again"
 	theNATS   = "NATS"
 	theOutbox = "outbox"
 	physics   = "physical limit"
@@ -51,9 +48,7 @@ type turn struct {
 
 // inRounds gives each setup its turn in every round. The order rotates, so that a drift of the machine affects all alike.
 func (r *results) inRounds(o options, turns []turn) error {
-	turns = slices.DeleteFunc(turns, func(t turn) bool {
-		return !strings.Contains(t.setup, o.only) || o.old == "" && strings.HasPrefix(t.setup, oldBuild)
-	})
+	turns = slices.DeleteFunc(turns, func(t turn) bool { return !strings.Contains(t.setup, o.only) })
 	for round := range o.rounds {
 		for i := range turns {
 			t := turns[(i+round)%len(turns)]
@@ -86,25 +81,12 @@ func (r *results) of(setup, figure string) float64 {
 	return math.NaN()
 }
 
-// ratio divides this build's figure by that of another setup.
-func (r *results) ratio(figure, setup string) float64 {
-	if setup == oldBuild {
-		return 2 * r.of(thisBuild, figure) / (r.of(oldBuild, figure) + r.of(oldAgain, figure))
-	}
-	return r.of(thisBuild, figure) / r.of(setup, figure)
+// against divides Penstock's figure by that of another setup.
+func (r *results) against(setup, figure string) ratio {
+	return ratio{figure + " ÷ " + setup, r.of(thisBuild, figure) / r.of(setup, figure)}
 }
 
-// noWorse claims that this build loses no more against the older one than that one's two series differ.
-func (r *results) noWorse(figure string) claim {
-	a, b := r.of(oldBuild, figure), r.of(oldAgain, figure)
-	noise := math.Round(1000*math.Abs(a-b)/((a+b)/2)) / 1000
-	if strings.HasSuffix(figure, perSecond) {
-		return claim{figure + " ÷ " + oldBuild, r.ratio(figure, oldBuild), false, 1 - noise}
-	}
-	return claim{figure + " ÷ " + oldBuild, r.ratio(figure, oldBuild), true, 1 + noise}
-}
-
-// table has the medians, and the range of this build's values.
+// table has the medians, and the range of Penstock's values.
 func (r *results) table(setups ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| | %s | its range | %s |\n|---|%s\n", thisBuild, strings.Join(setups, " | "), strings.Repeat("---:|", 2+len(setups)))

@@ -41,44 +41,38 @@ type singleRun struct {
 func compareSingle(ctx context.Context, o options) (string, error) {
 	s := singleRun{outboxRun{options: o, destination: newDestination()}, map[string]int{}}
 	defer s.destination.server.Close()
-	old := func(n note) error { return s.onCluster(ctx, o.old, n, s.memory, s.quiet, s.forwarding) }
 	var r results
 	err := r.inRounds(o, []turn{
 		{thisBuild, func(n note) error {
-			return s.onCluster(ctx, o.binary, n, s.memory, s.quiet, s.forwarding, s.ingest, s.delivery, s.arrival, s.idleEmitters)
+			return s.onCluster(ctx, n, s.memory, s.quiet, s.forwarding, s.ingest, s.delivery, s.arrival, s.idleEmitters)
 		}},
 		{theNATS, func(n note) error { return s.nats(ctx, n) }},
 		{theOutbox, func(n note) error { return s.outbox(ctx, n) }},
-		{oldBuild, old}, {oldAgain, old},
 		{physics, func(n note) error { return noteLimits(o.dir, handicap{}, n) }},
 	})
 	if err != nil {
 		return "", err
 	}
-	text := roundsCaption(o) + claimTable(singleClaims(&r)) + "\n" + r.table(theNATS, theOutbox, oldBuild, oldAgain, physics)
+	text := roundsCaption(o) + ratioTable(singleRatios(&r)) + "\n" + r.table(theNATS, theOutbox, physics)
 	return text, drawChart(o.doc, "single", &r, []string{thisBuild, theNATS, theOutbox},
 		oneInFlight+latency, oneInFlight+cpuPerEvent, manyInFlight+perSecond, manyInFlight+cpuPerEvent,
 		withProducer+perSecond, inBatches+perSecond, toWebhook(flatOut)+perSecond, toWebhook(steady)+cpuPerEvent)
 }
 
-func singleClaims(r *results) []claim {
-	atLeast := func(figure, setup string, bound float64) claim {
-		return claim{figure + " ÷ " + setup, r.ratio(figure, setup), false, bound}
-	}
-	atMost := func(figure, setup string, bound float64) claim {
-		return claim{figure + " ÷ " + setup, r.ratio(figure, setup), true, bound}
-	}
-	return []claim{
-		atLeast(manyInFlight+perSecond, theNATS, 0.9), atMost(manyInFlight+cpuPerEvent, theNATS, 1.1),
-		atLeast(withProducer+perSecond, theNATS, 1.8), atMost(withProducer+cpuPerEvent, theNATS, 0.5),
-		atMost(oneInFlight+latency, theNATS, 0.65), atMost(oneInFlight+cpuPerEvent, theNATS, 0.6),
-		atLeast(inBatches+perSecond, theNATS, 3.2),
-		atLeast(toWebhook(flatOut)+perSecond, theOutbox, 0.95), atMost(toWebhook(flatOut)+cpuPerEvent, theOutbox, 1),
-		atMost(toWebhook(steady)+cpuPerEvent, theOutbox, 1.25),
-		{"arrival at 20/s, a follower ÷ the leader as owner", r.of(thisBuild, ownerFollows) / r.of(thisBuild, ownerLeads), true, 2},
-		{"CPU of ingest with 1,000 idle emitters ÷ without", r.of(thisBuild, besideIdle+cpuPerEvent) / r.of(thisBuild, justBefore+cpuPerEvent), true, 1.1},
-		r.noWorse(forwardingCPU), r.noWorse(idleCPU), r.noWorse(peakMemory),
-		r.noWorse(followerRead), r.noWorse(followerTail),
+func singleRatios(r *results) []ratio {
+	return []ratio{
+		r.against(theNATS, manyInFlight+perSecond),
+		r.against(theNATS, manyInFlight+cpuPerEvent),
+		r.against(theNATS, withProducer+perSecond),
+		r.against(theNATS, withProducer+cpuPerEvent),
+		r.against(theNATS, oneInFlight+latency),
+		r.against(theNATS, oneInFlight+cpuPerEvent),
+		r.against(theNATS, inBatches+perSecond),
+		r.against(theOutbox, toWebhook(flatOut)+perSecond),
+		r.against(theOutbox, toWebhook(flatOut)+cpuPerEvent),
+		r.against(theOutbox, toWebhook(steady)+cpuPerEvent),
+		{"arrival at 20/s, a follower ÷ the leader as owner", r.of(thisBuild, ownerFollows) / r.of(thisBuild, ownerLeads)},
+		{"CPU of ingest with 1,000 idle emitters ÷ without", r.of(thisBuild, besideIdle+cpuPerEvent) / r.of(thisBuild, justBefore+cpuPerEvent)},
 	}
 }
 

@@ -23,8 +23,8 @@ type running struct {
 }
 
 // onCluster takes the steps on one new cluster.
-func (s singleRun) onCluster(ctx context.Context, binary string, n note, steps ...func(context.Context, running) error) error {
-	c := running{penstock: &penstock{binary: binary}, note: n}
+func (s singleRun) onCluster(ctx context.Context, n note, steps ...func(context.Context, running) error) error {
+	c := running{penstock: &penstock{binary: s.binary}, note: n}
 	return withCluster(s.options, c.penstock, func() error {
 		leader, follower, err := c.roles(ctx)
 		if err != nil {

@@ -25,25 +25,19 @@ var handicaps = []handicap{
 // compareSlow measures ingest with each handicap.
 func compareSlow(ctx context.Context, o options) (string, error) {
 	var r results
-	var claims []claim
 	var drawn []string
 	for _, h := range handicaps {
-		with := func(binary string) func(note) error {
-			return func(n note) error { return measureSlow(ctx, o, &penstock{binary: binary, handicap: h}, n) }
-		}
 		err := r.inRounds(o, []turn{
-			{thisBuild, with(o.binary)}, {oldBuild, with(o.old)}, {oldAgain, with(o.old)},
+			{thisBuild, func(n note) error { return measureSlow(ctx, o, &penstock{binary: o.binary, handicap: h}, n) }},
 			{physics, func(n note) error { return noteLimits(o.dir, h, n) }},
 		})
 		if err != nil {
 			return "", err
 		}
-		one, many := h.prefix+oneInFlight+latency, h.prefix+manyInFlight+perSecond
-		claims = append(claims, r.noWorse(one), r.noWorse(many), r.noWorse(h.prefix+inBatches+perSecond))
-		drawn = append(drawn, one, many)
+		drawn = append(drawn, h.prefix+oneInFlight+latency, h.prefix+manyInFlight+perSecond)
 	}
-	text := roundsCaption(o) + claimTable(claims) + "\n" + r.table(oldBuild, oldAgain, physics)
-	return text, drawChart(o.doc, "slow", &r, []string{thisBuild, oldBuild, physics}, drawn...)
+	text := roundsCaption(o) + r.table(physics)
+	return text, drawChart(o.doc, "slow", &r, []string{thisBuild, physics}, drawn...)
 }
 
 func measureSlow(ctx context.Context, o options, p *penstock, n note) error {

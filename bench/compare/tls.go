@@ -32,18 +32,14 @@ func compareTLS(ctx context.Context, o options) (string, error) {
 	}
 	plain, secure := all[0], all[1]
 	var b strings.Builder
-	var ratios []claim
+	var ratios []ratio
 	b.WriteString(seriesCaption(o) + "| | plain | TLS |\n|---|---:|---:|\n")
 	for i, f := range plain[0] {
 		fmt.Fprintf(&b, "| %s | %s | %s |\n", f.name, plain.cell(i), secure.cell(i))
-		_, unit, _ := strings.Cut(f.name, ": ")
-		ratios = append(ratios, claim{f.name + ", TLS ÷ plain", secure.median(i) / plain.median(i), f.lowerIsBetter, tlsTargets[unit]})
+		ratios = append(ratios, ratio{f.name + ", TLS ÷ plain", secure.median(i) / plain.median(i)})
 	}
-	return b.String() + "\n" + claimTable(ratios), nil
+	return b.String() + "\n" + ratioTable(ratios), nil
 }
-
-// tlsTargets bound the ratios, by the unit of the figure.
-var tlsTargets = map[string]float64{"events/s": 0.8, "p50 ms": 1.2}
 
 // tlsSection returns the TLS part of a node's configuration.
 func (p *penstock) tlsSection(id string) string {

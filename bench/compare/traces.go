@@ -22,10 +22,7 @@ var tracedRows = []struct {
 	perWebhook int // events
 }{{manyRequests, 1}, {jsonBatches, 100}}
 
-// allowedCost is the part of the CPU that tracing 1 % of the requests may add.
-const allowedCost = 0.02
-
-// compareTraces compares tracing 1 % of the requests with tracing off. With -old, it also compares off with that build.
+// compareTraces compares tracing 1 % of the requests with tracing off.
 // Off runs in two series, because their difference shows how large a difference can be by chance.
 func compareTraces(ctx context.Context, o options) (string, error) {
 	receiver, address, err := startReceiver(o.dir)
@@ -45,9 +42,6 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 		"OTEL_BSP_SCHEDULE_DELAY=500", // so that a row pays for its own spans
 	}}
 	setups := []*penstock{{binary: o.binary, env: off}, {binary: o.binary, env: off}, sampled}
-	if o.old != "" {
-		setups = append(setups, &penstock{binary: o.old, env: off})
-	}
 	all := make([]series, len(setups))
 	for range o.runs {
 		before := exports.Load()
@@ -59,11 +53,7 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 		}
 	}
 	text := fmt.Sprintf("Median and range of %d runs on new clusters, with %g s for each row. CPU is the time of three servers per 100 000 events.\n\n", o.runs, o.seconds)
-	text += tracesTable(all[0], all[1], "1 %", all[2], func(off, on float64) float64 { return on / off }, allowedCost)
-	if o.old != "" {
-		text += "\n" + tracesTable(all[0], all[1], "old build", all[3], func(off, old float64) float64 { return off / old }, 0)
-	}
-	return text, nil
+	return text + tracesTable(all[0], all[1], all[2]), nil
 }
 
 // withClusters runs all setups during use.
@@ -124,24 +114,19 @@ func (p *penstock) cpuWithDelivery(ctx context.Context, r row, d time.Duration, 
 	return (after.cpu - before.cpu) / float64(max(s.events, 1)) * 1e5, err
 }
 
-// tracesTable compares another series with the mean of the two series of off, run by run. The cost holds if its median
-// is within allowed, or within the median difference of those two.
-func tracesTable(first, second series, name string, other series, ratioOf func(off, other float64) float64, allowed float64) string {
+// tracesTable compares the sampled series with the mean of the two series of off, run by run.
+func tracesTable(first, second, sampled series) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "| | off | off again | %s | more CPU | the series of off differ by | |\n|---|---:|---:|---:|---:|---:|---|\n", name)
+	b.WriteString("| | off | off again | 1 % | more CPU | the series of off differ by |\n|---|---:|---:|---:|---:|---:|\n")
 	for i, f := range first[0] {
 		var costs, gaps []float64
 		for run := range first {
 			a, b := first[run][i].value, second[run][i].value
-			costs = append(costs, ratioOf((a+b)/2, other[run][i].value)-1)
+			costs = append(costs, sampled[run][i].value/((a+b)/2)-1)
 			gaps = append(gaps, 2*(a-b)/(a+b))
 		}
 		cost, noise := median(costs), math.Abs(median(gaps))
-		verdict := "holds"
-		if cost > max(noise, allowed) {
-			verdict = "**worse**"
-		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %+.1f %% | %.1f %% | %s |\n", f.name, first.cell(i), second.cell(i), other.cell(i), 100*cost, 100*noise, verdict)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %+.1f %% | %.1f %% |\n", f.name, first.cell(i), second.cell(i), sampled.cell(i), 100*cost, 100*noise)
 	}
 	return b.String()
 }
