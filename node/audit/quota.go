@@ -15,7 +15,7 @@ import (
 )
 
 // The trail has a fixed size and drops its oldest records, so an operator could erase an act by burying it under
-// others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012-the-audit-trail-refuses-floods.md).
+// others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012-the-audit-trail-rejects-floods.md).
 //
 // Records younger than the window are protected. Each caller has one account, and the accounts share the trail by the
 // rule of package share. Usage is read from the replicated trail, so restarts and other nodes do not reset it.
