@@ -189,22 +189,39 @@ func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
 }
 
 func TestTestsThatDocumentsNameExist(t *testing.T) {
-	var tests []string
-	for _, s := range sources(t) {
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && s.test {
-				tests = append(tests, f.Name.Name)
+	files := textFiles(t)
+	declared := regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+	tests := map[string]bool{}
+	for path, text := range files {
+		if strings.HasSuffix(path, "_test.go") {
+			for _, m := range declared.FindAllStringSubmatch(text, -1) {
+				tests[m[1]] = true
 			}
 		}
 	}
-	for path, text := range textFiles(t) {
-		if !strings.HasSuffix(path, ".md") || path == "CHANGELOG.md" || path == "CONTRIBUTING.md" { // history, and examples
+	for path, text := range files {
+		if !strings.HasSuffix(path, ".md") || path == "CONTRIBUTING.md" { // its names are examples
 			continue
 		}
-		for _, name := range regexp.MustCompile("`(Test[A-Z]\\w+)`").FindAllStringSubmatch(text, -1) {
-			if !slices.ContainsFunc(tests, func(f string) bool { return strings.HasPrefix(f, name[1]) }) {
-				t.Errorf("%s names %s, but no test begins with that", path, name[1])
+		for _, m := range testName.FindAllStringSubmatch(text, -1) {
+			if !tests[m[1]] {
+				t.Errorf("%s names %s, which does not exist", path, m[1])
 			}
+		}
+	}
+}
+
+var testName = regexp.MustCompile("`(Test[A-Z]\\w+)`")
+
+func TestPagesForUsersNameNoTestsAndNoCommits(t *testing.T) {
+	commit := regexp.MustCompile(`(?i)\b(?:commit|build|at) [0-9a-f]*(?:\d[a-f]|[a-f]\d)[0-9a-f]{5,}\b`)
+	for path, text := range textFiles(t) {
+		forUsers := path == "README.md" || path == "SECURITY.md" || under(path, "docs") && !under(path, "docs/internals")
+		if !forUsers || !strings.HasSuffix(path, ".md") {
+			continue
+		}
+		for _, found := range slices.Concat(testName.FindAllString(text, -1), commit.FindAllString(text, -1)) {
+			t.Errorf("%s names %s, which means nothing to a user", path, found)
 		}
 	}
 }

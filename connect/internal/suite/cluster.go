@@ -2,7 +2,6 @@ package suite
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -27,7 +26,7 @@ type Cluster struct {
 	nodes map[string]*Process // by id
 }
 
-// StartCluster returns when all nodes are ready. BINARY_OF_NODES names another build for them, in a comparison.
+// StartCluster returns when all nodes are ready.
 func StartCluster(t testing.TB) *Cluster {
 	c := &Cluster{t: t, dir: t.TempDir(), nodes: map[string]*Process{}}
 	key := c.file(base64.StdEncoding.EncodeToString([]byte("a gossip key for tests, 32 bytes")))
@@ -40,7 +39,7 @@ func StartCluster(t testing.TB) *Cluster {
 			"wal":      Map{"segment_bytes": "16MiB"},
 			"emitters": Map{"secret_dirs": []string{c.dir}},
 		})))
-		node := NewProcess(t, cmp.Or(os.Getenv("BINARY_OF_NODES"), Binary(t, "penstock")), "server", "--config", config)
+		node := NewProcess(t, Binary(t, "penstock"), "server", "--config", config)
 		node.Env = []string{"AWS_EC2_METADATA_DISABLED=true"}
 		node.Start()
 		c.nodes[id], c.addrs = node, append(c.addrs, addr)
