@@ -25,7 +25,7 @@ var noOutcome = map[string]http.HandlerFunc{
 	"connection lost": cut,
 	"504":             func(w http.ResponseWriter, _ *http.Request) { problem(w, 504, "unknown-outcome", "x") },
 	"a proxy's 502":   func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "bad gateway", http.StatusBadGateway) },
-	"answer cut": func(w http.ResponseWriter, _ *http.Request) {
+	"response cut": func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "100")
 		_, _ = w.Write([]byte(`{"name":`))
 	},
@@ -58,7 +58,7 @@ func TestAnUnknownOutcomeStaysUnknownWhateverALaterNodeRefuses(t *testing.T) {
 			holds(t, Retryable(err), what, err)
 		}
 		err := change(connect(t, refuses.URL, lost.URL))
-		holds(t, !Unknown(err), "a refusal is final", what, err)
+		holds(t, !Unknown(err), "a rejection is final", what, err)
 	}
 }
 

@@ -61,10 +61,10 @@ func (c *Client) call(ctx context.Context, r request, out any) error {
 		err = json.Unmarshal(b, out)
 	}
 	if err != nil && r.write {
-		return &UnknownError{Err: fmt.Errorf("read answer: %w", err)}
+		return &UnknownError{Err: fmt.Errorf("read response: %w", err)}
 	}
 	if err != nil {
-		return fmt.Errorf("read answer: %w", err)
+		return fmt.Errorf("read response: %w", err)
 	}
 	return nil
 }

@@ -174,7 +174,7 @@ func whole(resp *http.Response) error {
 	err = errors.Join(err, resp.Body.Close())
 	resp.Body = io.NopCloser(bytes.NewReader(b))
 	if err != nil {
-		return &UnknownError{Err: fmt.Errorf("read answer: %w", err)}
+		return &UnknownError{Err: fmt.Errorf("read response: %w", err)}
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func TestWriteMovesOnOnlyWhenCertainlyNotCommitted(t *testing.T) {
 		"a proxy's 503": func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, "unavailable", http.StatusServiceUnavailable)
 		},
-		"an answer cut in the middle": func(w http.ResponseWriter, _ *http.Request) {
+		"a response cut in the middle": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
 			_, _ = w.Write([]byte(`{"index":`))
 		},
@@ -141,7 +141,7 @@ func TestWriteMovesOnOnlyWhenCertainlyNotCommitted(t *testing.T) {
 			holds(t, err != nil)
 			holds(t, Unknown(err), err)
 			holds(t, Retryable(err))
-			equal(t, before, ok.hits.Load(), "never repeated by itself")
+			equal(t, before, ok.hits.Load(), "never retried by itself")
 			equal(t, 1, bad.hits.Load())
 		})
 	}
@@ -192,7 +192,7 @@ func TestReadsTryEveryNode(t *testing.T) {
 	equal(t, uint64(3), l.Emitters[0].Sum())
 	_, err = c.Ledger(ctx, "c")
 	noError(t, err)
-	equal(t, 1, failing.hits.Load(), "the node that answered is asked first from then on")
+	equal(t, 1, failing.hits.Load(), "the node that responded is asked first from then on")
 
 	_, err = connect(t, dead(t), failing.URL).Ledger(ctx, "c")
 	errorContains(t, err, "500 internal", "a node's word counts more than a dead address")

@@ -101,7 +101,7 @@ func (c *Client) act(ctx context.Context, p string, r apitype.ActRequest) (apity
 	var out apitype.ActResult
 	err := c.change(ctx, http.MethodPost, p, q, r, &out)
 	if err == nil && len(out.Results) != len(r.IDs) {
-		return out, fmt.Errorf("the answer has %d statuses for %d ids", len(out.Results), len(r.IDs))
+		return out, fmt.Errorf("the response has %d statuses for %d ids", len(out.Results), len(r.IDs))
 	}
 	return out, err
 }

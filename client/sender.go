@@ -88,7 +88,7 @@ func (s *sender) take() (batch []*Future, body []byte) {
 // overdue returns the reason why an event must not be sent any more, or nil.
 func (s *sender) overdue(f *Future) error {
 	if !f.doubted.IsZero() && time.Since(f.doubted) > s.options.RetryFor {
-		return fmt.Errorf("not repeated after %s, because the channel may have forgotten its id", s.options.RetryFor)
+		return fmt.Errorf("not retried after %s, because the channel may have forgotten its id", s.options.RetryFor)
 	}
 	return f.ctx.Err()
 }
@@ -112,7 +112,7 @@ func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.S
 		err = fmt.Errorf("it has %d results for %d events", len(answer.Events), events)
 	}
 	if err != nil {
-		return nil, &UnknownError{Err: fmt.Errorf("read answer: %w", err)}
+		return nil, &UnknownError{Err: fmt.Errorf("read response: %w", err)}
 	}
 	s.route.succeeded(resp.Header.Get(apitype.HeaderNode), resp.Header.Get(apitype.HeaderLeader))
 	return answer.Events, nil

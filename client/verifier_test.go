@@ -41,6 +41,6 @@ func TestTheHandlersAnswerTellsPenstockWhetherToTryAgain(t *testing.T) {
 		}).ServeHTTP(w, r)
 		equal(t, test.status, w.Code, test.body)
 		equal(t, test.processed, processed)
-		holds(t, !strings.Contains(w.Body.String(), "pipe"), "the answer does not quote the error")
+		holds(t, !strings.Contains(w.Body.String(), "pipe"), "the response does not quote the error")
 	}
 }

@@ -40,7 +40,7 @@ type memberChange struct {
 func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDemote }
 
 // ErrRefused means that a membership change was refused and had no effect.
-var ErrRefused = errors.New("refused")
+var ErrRefused = errors.New("rejected")
 
 // AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello.
 func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {

@@ -25,8 +25,8 @@ type Status struct {
 	Limited  int     `json:"limited,omitempty"`  // batches whose last attempt was rate-limited
 	Pace     float64 `json:"pace,omitempty"`     // as in Waiting
 	// Blocked is the reason why the emitter starts nothing, whatever the destination does.
-	Blocked       string `json:"held,omitempty"`
-	OutOfCapacity bool   `json:"out_of_room,omitempty"` // as in Waiting
+	Blocked       string `json:"blocked,omitempty"`
+	OutOfCapacity bool   `json:"out_of_capacity,omitempty"` // as in Waiting
 
 	Queue *QueueStatus `json:"queue,omitempty"`
 

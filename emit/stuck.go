@@ -57,18 +57,18 @@ type Waiting struct {
 	// Failures are the latest failed attempts at its own batch, oldest first.
 	Failures []delivery.Attempt `json:"failures,omitempty"`
 	// KeyThrottled is the remaining time for which the destination has rate-limited its key.
-	KeyThrottled time.Duration `json:"key_held,omitempty"`
+	KeyThrottled time.Duration `json:"key_throttled,omitempty"`
 	// Pace is the number of requests per second to which 429 responses have slowed the emitter, or 0.
 	Pace        float64 `json:"pace,omitempty"`
 	BreakerOpen bool    `json:"breaker_open,omitempty"`
 	// OutOfCapacity means that the emitter reads no further events, because too many failing ones wait.
-	OutOfCapacity bool `json:"out_of_room,omitempty"`
+	OutOfCapacity bool `json:"out_of_capacity,omitempty"`
 	// LastFailure is the reason of the emitter's latest failed attempt, with any event.
 	LastFailure string `json:"last_failure,omitempty"`
 	// Blocked is the reason why the emitter cannot write dead letters, and so starts nothing.
-	Blocked string `json:"held,omitempty"`
+	Blocked string `json:"blocked,omitempty"`
 	// ReplaysThrottled is the remaining time for which a rate limit delays the emitter's replays.
-	ReplaysThrottled time.Duration `json:"replays_held,omitempty"`
+	ReplaysThrottled time.Duration `json:"replays_throttled,omitempty"`
 }
 
 // Inspect describes the pending delivery seq. orderKey is its Delivery.OrderKey, because the Run may not have

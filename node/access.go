@@ -13,7 +13,7 @@ func (n *Node) openAccess() (err error) {
 		return err
 	}
 	if n.access.Enabled() && n.cfg.Auth.Tokens == "" {
-		n.log.Warn("every client will be refused: auth.issuer is set, but no token file (auth.tokens) maps claims to roles")
+		n.log.Warn("every client will be rejected: auth.issuer is set, but no token file (auth.tokens) maps claims to roles")
 	}
 	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "penstock_node_oidc_issuer_failing", Help: "1 if the last attempt to fetch the OIDC issuer's keys failed.",

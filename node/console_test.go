@@ -198,7 +198,7 @@ func TestTheConsoleOfAStandbyNamesTheHolder(t *testing.T) {
 	standby.stop()
 	require.NoError(t, standby.wait())
 	require.Equal(t, 503, p.StatusCode)
-	require.Contains(t, p.html, "the holder is n1 at "+holder.cfg.Node.HTTP)
+	require.Contains(t, p.html, "the active node is n1 at "+holder.cfg.Node.HTTP)
 }
 
 const hostileText = `<script>x("'&</script>` + "\u202e"

@@ -114,7 +114,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 		// It is mended: replayed under the same ids.
 		before := receiver.Received("it")
 		receiver.Script("it")
-		status, out = r.do(http.MethodPost, "/v1/dlq/replay", `{"ids":`+list(ids[0], ids[1])+`,"reason":"mended"}`)
+		status, out = r.do(http.MethodPost, "/v1/dlq/replay", `{"ids":`+list(ids[0], ids[1])+`,"reason":"fixed"}`)
 		require.Equal(t, 200, status)
 		require.Equal(t, map[string]any{"delivered": 2.0}, out["counts"], out)
 		require.NotContains(t, fmt.Sprint(out), `"n"`, "no payload leaves through a replay")
@@ -148,7 +148,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 			}
 		}
 		require.Equal(t, "success", success["result"])
-		require.Equal(t, "mended", success["reason"])
+		require.Equal(t, "fixed", success["reason"])
 		require.Equal(t, "r-1", success["request_id"])
 		require.Equal(t, false, success["open"])
 

@@ -128,7 +128,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 		f := in.onlyFinding("destination-down")
 		require.Regexp(t, `^orders/billing has been down for [23] minutes$`, f.Title)
 		require.Equal(t, "The last attempt failed: 502 Bad Gateway “no upstream”.", f.Cause)
-		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\. At this rate there is room for `, f.Consequence)
+		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\. At this rate there is capacity for `, f.Consequence)
 		require.Equal(t, "penstock emitter retry orders/billing", f.Command)
 
 		e := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing", "")
@@ -136,7 +136,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 		require.NotContains(t, e.Destination, "secret-path")
 		require.Equal(t, 502, e.LastFailure.Status)
 		require.Len(t, e.Findings, 1)
-		require.Contains(t, e.Findings[0].Consequence, "room for "+words.Seconds(*e.Backlog.CoversSeconds), "one answer has one forecast")
+		require.Contains(t, e.Findings[0].Consequence, "capacity for "+words.Seconds(*e.Backlog.CoversSeconds), "one response has one forecast")
 
 		in.mend()
 		require.True(t, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Probe)
@@ -150,7 +150,7 @@ func TestStatusNamesTheTypeThatADestinationRefusesAndAReplayMendsIt(t *testing.T
 		in.send(30, "order.paid")
 		in.send(12, "order.refunded")
 		f := in.onlyFinding("dead-letters")
-		require.Equal(t, "orders/billing refuses order.refunded", f.Title)
+		require.Equal(t, "orders/billing rejects order.refunded", f.Title)
 		require.Regexp(t, `^The cause: 422 Unprocessable Entity “order o-\d+: currency is required”\.$`, f.Cause)
 		require.Equal(t, "1 emitter needs attention", in.status().Headline)
 
@@ -187,7 +187,7 @@ func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T)
 		in.refuseRefunds("no such customer")
 		in.send(4, "order.refunded")
 		groups := in.groups("").Groups
-		require.Len(t, groups, 2, "the ids in the answers make no difference")
+		require.Len(t, groups, 2, "the ids in the responses make no difference")
 		require.Equal(t, []uint64{9, 4}, []uint64{groups[0].Events, groups[1].Events})
 		in.send(2, "order.refunded")
 		in.refuseRefunds("currency is required")
@@ -247,7 +247,7 @@ func TestAnEmitterThatCannotStartSaysWhy(t *testing.T) {
 		ask[apitype.Applied](in.running, "PUT /v1/channels/files",
 			`{"semantics":"at-least-once","order":"none","emitters":[{"name":"lake","kind":"file","file":{"directory":"out"}}]}`)
 		time.Sleep(5 * time.Second)
-		require.Contains(t, in.onlyFinding("emitter-held").Cause, "not a directory")
+		require.Contains(t, in.onlyFinding("emitter-blocked").Cause, "not a directory")
 		require.Contains(t, ask[apitype.EmitterTest](in.running, "POST /v1/emitters/files/lake/test", "").Detail, "is not a directory")
 	})
 }

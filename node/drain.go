@@ -63,7 +63,7 @@ func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan 
 			failures = append(failures, fmt.Errorf("%s: %w", what, err))
 		}
 	}
-	failed("answer accepted requests", n.finishRequests(ctx))
+	failed("finish accepted requests", n.finishRequests(ctx))
 	// Stop the emitters after the requests that wait for them, but while there still is a leader.
 	stopLoops()
 	failed("commit known outcomes", n.waitOutcomes(ctx, loopsDone))

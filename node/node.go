@@ -334,7 +334,7 @@ func lackingSpace(s wal.Stats) error {
 	case !s.LowWater:
 		return nil
 	case s.FreeBytes > s.LowWaterBytes+s.LowWaterBytes/8:
-		return fmt.Errorf("the log's file system refuses new files, though %d bytes are free: check disk quotas and the open-file limit (ulimit -n)", s.FreeBytes)
+		return fmt.Errorf("the log's file system rejects new files, though %d bytes are free: check disk quotas and the open-file limit (ulimit -n)", s.FreeBytes)
 	default:
 		return fmt.Errorf("the log's file system is below its low-water mark: %d bytes free, %d required", s.FreeBytes, s.LowWaterBytes)
 	}

@@ -55,7 +55,7 @@ func (s *standby) Waiting(h bucket.Head) {
 		return
 	}
 	s.api.SetHolder(h.Holder.Node, h.Holder.Address, h.Holder == bucket.Holder{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()})
-	s.node.log.Info("this node is a standby", "holder", h.Holder.Node, "holder_http", h.Holder.Address, "epoch", h.Epoch)
+	s.node.log.Info("this node is a standby", "active_node", h.Holder.Node, "active_http", h.Holder.Address, "epoch", h.Epoch)
 	if s.epoch == 0 {
 		s.node.opts.Standby()
 	}

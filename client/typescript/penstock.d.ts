@@ -12,7 +12,7 @@ export interface Event {
   subject?: string;
   /** The attribute dataschema. */
   schema?: string;
-  /** The producer sets none, because a repeat with another time would be a conflict. */
+  /** The producer sets none, because a retry with another time would be a conflict. */
   time?: Date;
   /** Further attributes, such as traceparent and tracestate. */
   extensions?: Record<string, string>;
@@ -28,10 +28,10 @@ export interface Receipt {
   poisoned: boolean;
 }
 
-/** The answer to a refused request. */
+/** The response to a rejected request. */
 export interface Problem {
   status: number;
-  /** A stable name such as "bad-event". It is empty if the answer is not from a node. */
+  /** A stable name such as "bad-event". It is empty if the response is not from a node. */
   kind: string;
   detail: string;
 }
@@ -40,7 +40,7 @@ export interface Problem {
 export class SendError extends Error {
   constructor(message: string, id: string, problem?: Problem);
   readonly id: string;
-  /** Set if an answer is the cause. */
+  /** Set if a response is the cause. */
   readonly problem: Problem | undefined;
 }
 
@@ -63,14 +63,14 @@ export interface ProducerOptions {
   maxEvents?: number;
   /** Bounds their size. The default is 16 MiB. */
   maxBytes?: number;
-  /** Limits one request. The default of 15 s exceeds a node's deadline, so that its answer arrives first. */
+  /** Limits one request. The default of 15 s exceeds a node's deadline, so that its response arrives first. */
   requestTimeoutMs?: number;
   /**
-   * How long an event is repeated after a request with an unknown outcome. Keep it below the channel's dedup.window,
-   * or a repeat may be stored again. The default is 5 minutes.
+   * How long an event is retried after a request with an unknown outcome. Keep it below the channel's dedup.window,
+   * or a retry may be stored again. The default is 5 minutes.
    */
   retryForMs?: number;
-  /** Is told why a request will be repeated. If it throws, the process gets a warning. */
+  /** Is told why a request will be retried. If it throws, the process gets a warning. */
   onRetry?: (reason: string) => void;
 }
 
@@ -85,12 +85,12 @@ export class Producer {
   /** Resolves when the event is committed, or rejects with NotCommitted or UnknownOutcome. */
   send(event: Event, options?: WaitOptions): Promise<Receipt>;
   /**
-   * Resolves as soon as the producer has room for the event, and never rejects. receipt has the outcome of send, and the
-   * signal applies until then. Await each call before the next: the bounds cannot cover calls that wait for room.
+   * Resolves as soon as the producer has capacity for the event, and never rejects. receipt has the outcome of send, and the
+   * signal applies until then. Await each call before the next: the bounds cannot cover calls that wait for capacity.
    */
   enqueue(event: Event, options?: WaitOptions): Promise<{ receipt: Promise<Receipt> }>;
   /**
-   * Refuses new events, and resolves when all others have their outcome. If the signal aborts first, the remaining events
+   * Rejects new events, and resolves when all others have their outcome. If the signal aborts first, the remaining events
    * fail, and close rejects with an error that counts them.
    */
   close(options?: WaitOptions): Promise<void>;
@@ -101,7 +101,7 @@ export interface Delivery {
   id: string;
   source: string;
   type: string;
-  /** The same for every delivery of this event, and for no other event. Store it to recognise repeats. */
+  /** The same for every delivery of this event, and for no other event. Store it to recognise duplicates. */
   mark: string;
   /** All attributes by their CloudEvents names. In binary mode, the signature covers only id and source. */
   attributes: Record<string, string>;
@@ -122,7 +122,7 @@ export interface VerifierOptions {
 /** The headers of node:http, or those of fetch. The case of the names does not matter. */
 export type RequestHeaders = Record<string, string | string[] | undefined> | Iterable<[string, string]>;
 
-/** A request is not from Penstock, or is too old or too large. Answer 401. */
+/** A request is not from Penstock, or is too old or too large. Respond with 401. */
 export class Unverified extends Error {}
 
 /** Checks the signatures of Penstock's webhooks. An event can arrive more than once: see docs/guides/receiving.md. */

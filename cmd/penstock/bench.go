@@ -45,7 +45,7 @@ If the channel does not exist, it is created without emitters.
 Without --rate, each response triggers the next request (closed loop). With --rate, requests follow a schedule.
 Latency then counts from the scheduled time, so a stall shows up in every request that it delays.
 
-Requests are not retried. The exit code is 1 if any were refused or not sent, and 4 if an outcome is unknown.
+Requests are not retried. The exit code is 1 if any were rejected or not sent, and 4 if an outcome is unknown.
 
 Required roles: viewer and producer, and admin to create the channel.`,
 		Args: args(cobra.MaximumNArgs(1)),

@@ -51,7 +51,7 @@ func (a *app) benchEmit() *cobra.Command {
 		Use:   "emit",
 		Short: "Measure delivery from the log to a webhook receiver or files",
 		Long: `Create a channel with a paused emitter, fill it, resume the emitter, and measure the time until the last
-delivery is committed. This process acts as the webhook receiver and answers 200 after --delay.
+delivery is committed. This process acts as the webhook receiver and returns 200 after --delay.
 
 The channel is deleted afterwards. A file emitter leaves its files in bench-emit, in its owner's data directory.
 
@@ -66,7 +66,7 @@ Required roles: admin, operator and producer:bench-emit-*.`,
 	fs.StringVar(&f.size, "size", "1KiB", "payload size of one event")
 	fs.IntVar(&f.concurrency, "concurrency", 16, "concurrent delivery attempts")
 	fs.DurationVar(&f.limit, "duration", 2*time.Minute, "give up after this long")
-	fs.DurationVar(&f.delay, "delay", 0, "how long the receiver takes to answer")
+	fs.DurationVar(&f.delay, "delay", 0, "how long the receiver takes to respond")
 	fs.StringVar(&f.listen, "listen", "127.0.0.1:0", "listen address of the receiver; the nodes must be able to reach it")
 	return c
 }
@@ -203,7 +203,7 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 		return 0, err
 	}
 	if filled.Failed() { // the ledger says how many there are
-		a.talk("penstock: filling the channel: %d events refused, %d unknown, %d not sent: %v", filled.Rejected, filled.Unknown, filled.NotSent, filled.Faults)
+		a.talk("penstock: filling the channel: %d events rejected, %d unknown, %d not sent: %v", filled.Rejected, filled.Unknown, filled.NotSent, filled.Faults)
 	}
 	if filled.Accepted == 0 {
 		return 0, errors.New("the channel could not be filled")

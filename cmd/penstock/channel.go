@@ -58,7 +58,7 @@ Run "penstock channel example" for a commented file. docs/reference/channels.md 
 	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channels")
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without applying them; fails if they would be refused")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without applying them; fails if they would be rejected")
 	return c
 }
 
@@ -151,7 +151,7 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 			return fmt.Errorf("channel %q: %w", ch.Name, err)
 		}
 		if one.Rejected != "" {
-			refused = errors.Join(refused, fmt.Errorf("channel %q would be refused: %s (--discard drops them)", ch.Name, one.Rejected))
+			refused = errors.Join(refused, fmt.Errorf("channel %q would be rejected: %s (--discard drops them)", ch.Name, one.Rejected))
 		}
 		printWarnings(a, one.Name, one.Warnings)
 		would = append(would, one)

@@ -18,13 +18,13 @@ channels:
     #   max_keys: 0                # maximum number of ids; 0 means only the cluster's memory limit applies
     #   on_full: shorten           # reject | shorten: new ids get 429, or the oldest are forgotten early
     # retention:
-    #   keep: 1h                   # how long resolved events stay readable, if there is room
+    #   keep: 1h                   # how long resolved events stay readable, if there is space
     #   max_unresolved: 0          # limit of one emitter's backlog; 0 is three quarters of the log
     emitters:
       - name: billing
         kind: webhook              # webhook | file | stdout | plugin | queue
         # start: latest            # latest | earliest | an index of the log
-        # idempotent_by: event-id  # event-id | compaction-id | none: how the destination detects repeats
+        # idempotent_by: event-id  # event-id | compaction-id | none: how the destination detects duplicates
         # concurrency: 16          # attempts in flight
         webhook:
           url: https://billing.example.com/events
@@ -33,7 +33,7 @@ channels:
             - ${env:PENSTOCK_SECRET_BILLING}
           headers:
             Authorization: Bearer ${file:/etc/penstock/secrets/billing-token}
-          # deny_private: false    # true: refuse to connect to an address that is not public
+          # deny_private: false    # true: do not connect to an address that is not public
         # types: [order.*]         # example: only these event types
         # filter: data.amount > 0  # example: only events for which this CEL expression is true
         # draining: false          # true: take no new events, deliver the rest, then leave

@@ -245,7 +245,7 @@ func TestFullyRefusedCommandPrintsOnlyTheError(t *testing.T) {
 		require.Empty(t, out)
 	}
 	_, out, _ := cli(t, f, "channels:\n"+channel("b")+channel("a"), "channel", "apply", "-f", "-")
-	require.Contains(t, out, "changed", "the output lists the channels applied before the refusal")
+	require.Contains(t, out, "changed", "the output lists the channels applied before the rejection")
 }
 
 func TestTailPrintsEventsInOrder(t *testing.T) {

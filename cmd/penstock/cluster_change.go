@@ -64,7 +64,7 @@ A node that was removed exits while it is no member, so run the command first, a
 func (a *app) clusterPromote() *cobra.Command {
 	var wait time.Duration
 	c := a.memberVerb("promote NODE", "Make a nonvoter a voter",
-		"Make a nonvoter a voter. This is refused until the node has caught up with the leader; --wait keeps trying.",
+		"Make a nonvoter a voter. This is rejected until the node has caught up with the leader; --wait keeps trying.",
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			return a.promote(ctx, c, ids[0], wait)
 		})
@@ -82,7 +82,7 @@ func (a *app) clusterDemote() *cobra.Command {
 	var o client.MemberOptions
 	return memberFlags(a.memberVerb("demote NODE", "Make a voter a nonvoter",
 		`Make a voter a nonvoter. A leader transfers its leadership first.
-The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
+The change is rejected if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			return changeOnce(ctx, c, func() error { return c.DemoteMember(ctx, ids[0], o) }, func(s apitype.Cluster) bool {
 				m := memberOf(s, ids[0])
@@ -95,10 +95,10 @@ func (a *app) clusterRemove() *cobra.Command {
 	var o client.MemberOptions
 	return memberFlags(a.memberVerb("remove NODE", "Remove a node from the cluster",
 		`Remove a node, whether it is running or not. A leader transfers its leadership first. The node drains and
-exits with code 15. The members refuse it until it joins again.
+exits with code 15. The members reject it until it joins again.
 Without TLS it needs a new id if it has lost its data directory.
 
-The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
+The change is rejected if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error { return a.takeOut(ctx, c, ids[0], o) }), &o)
 }
 
@@ -145,7 +145,7 @@ func (a *app) takeOut(ctx context.Context, c *client.Client, id string, o client
 	a.warnOfFiles(ctx, c, id)
 	err := changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s apitype.Cluster) bool { return memberOf(s, id) == nil })
 	if err == nil {
-		a.talk("The members now refuse the name %s, but its machine still has the gossip key, its certificate and the events.\n"+
+		a.talk("The members now reject the name %s, but its machine still has the gossip key, its certificate and the events.\n"+
 			"Erase its disk. If you cannot, rotate the gossip key and the CA (docs/operate/tls.md).", id)
 	}
 	return err
@@ -248,7 +248,7 @@ func (a *app) promote(ctx context.Context, c *client.Client, id string, wait tim
 		}
 		if p.Detail != said {
 			said = p.Detail
-			a.talk("waiting: %s", strings.TrimPrefix(said, "refused: "))
+			a.talk("waiting: %s", strings.TrimPrefix(said, "rejected: "))
 		}
 		select {
 		case <-time.After(time.Second):

@@ -92,7 +92,7 @@ func TestJoinAsksAgainWhenTheClusterKnowsTheNode(t *testing.T) {
 		case asked.Add(1) == 1 || !known:
 			w.Header().Set("Content-Type", "application/problem+json")
 			w.WriteHeader(http.StatusConflict)
-			fmt.Fprint(w, `{"type":"urn:penstock:problem:conflict","status":409,"detail":"refused: node n4 has not said hello yet","committed":"no"}`)
+			fmt.Fprint(w, `{"type":"urn:penstock:problem:conflict","status":409,"detail":"rejected: node n4 has not said hello yet","committed":"no"}`)
 		}
 	}))
 	defer n.Close()

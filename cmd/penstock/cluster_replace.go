@@ -40,7 +40,7 @@ func (a *app) replaceDisk(ctx context.Context, c *client.Client, id, reason stri
 			}
 			err := c.ReplaceMember(ctx, id, reason)
 			if p, ok := errors.AsType[*client.Problem](err); ok && p.Kind() == "conflict" {
-				state = strings.TrimPrefix(p.Detail, "refused: ")
+				state = strings.TrimPrefix(p.Detail, "rejected: ")
 			} else if err != nil && !client.Unknown(err) && !client.Retryable(err) {
 				return err
 			}

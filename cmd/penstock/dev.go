@@ -58,14 +58,14 @@ The first node also serves queues, in the protocol of SQS, at port 7075.
 Without --data, the cluster uses a temporary directory and deletes it on exit.
 
 With --demo, a sample shop sends a few events a second to the channels orders and shipments. One of its destinations
-refuses refunds, so that you can try to find and mend a failure. The shop's receiver uses the port after the first node's.`,
+rejects refunds, so that you can try to find and fix a failure. The shop's receiver uses the port after the first node's.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.nodes < 1 || o.nodes > 9 {
 				return usageError{fmt.Errorf("--nodes %d: want 1 to 9", o.nodes)}
 			}
 			if o.portBase < 1 || o.portBase+devStep*o.nodes > 65535 {
-				return usageError{fmt.Errorf("--port-base %d: leaves no room for %d nodes", o.portBase, o.nodes)}
+				return usageError{fmt.Errorf("--port-base %d: leaves too few ports for %d nodes", o.portBase, o.nodes)}
 			}
 			logger, err := newLogger(a.stderr, "text", logLevel, new(slog.LevelVar))
 			if err != nil {

@@ -75,7 +75,7 @@ func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.D
 	for _, d := range parts {
 		a.warnOf(r.Channel+"/"+d.Emitter, d.Warnings)
 		if d.InReplay > 0 && !r.DryRun {
-			failed = cmp.Or(failed, errors.New("the events in a replay were not discarded; repeat the command when it has ended"))
+			failed = cmp.Or(failed, errors.New("the events in a replay were not discarded; run the command again when it has ended"))
 		}
 	}
 	return cmp.Or(failed, err)
@@ -131,7 +131,7 @@ func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.Di
 				err = errors.New("the node makes no progress")
 			}
 			if err != nil {
-				return fmt.Errorf("discard at %s/%s: %w (to go on, repeat the command with --emitter %[2]s --until %[4]s)", r.Channel, d.Emitter, err, d.Until)
+				return fmt.Errorf("discard at %s/%s: %w (to go on, run the command again with --emitter %[2]s --until %[4]s)", r.Channel, d.Emitter, err, d.Until)
 			}
 			done += step.Discarded
 			d.Discarded.Discarded += step.Discarded

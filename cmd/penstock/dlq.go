@@ -29,7 +29,7 @@ func (a *app) dlqCommand() *cobra.Command {
 	var s apitype.Selector
 	c := group(&cobra.Command{
 		Use: "dlq", Short: "Show dead letters by cause; list, replay, discard and export them",
-		Long: `Show the dead letters, the poison and the parked events by cause, with the destination's answer and the next command.
+		Long: `Show the dead letters, the poison and the parked events by cause, with the destination's response and the next command.
 The same flags select events for list, export, replay and discard.`,
 	})
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -104,7 +104,7 @@ func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Select
 		return err
 	}
 	if !all.Complete {
-		defer a.warn([]string{"the node is still reading, so some types or answers are missing, and --type may miss events; ask again"})
+		defer a.warn([]string{"the node is still reading, so some types or responses are missing, and --type may miss events; ask again"})
 	}
 	return a.present(all, func(p *page) { p.groups(all, s) })
 }
@@ -118,7 +118,7 @@ func (a *app) completeGroups(ctx context.Context, c *client.Client, s apitype.Se
 		if err != nil || all.Complete || time.Now().After(deadline) || !loop.Sleep(ctx, scanPoll) {
 			return all, err
 		}
-		bar.show(all.Events-min(all.Unread, all.Events), all.Events, "reading types and answers")
+		bar.show(all.Events-min(all.Unread, all.Events), all.Events, "reading types and responses")
 	}
 }
 
@@ -144,7 +144,7 @@ func (p *page) groups(all apitype.Groups, s apitype.Selector) {
 	if len(shown) < len(all.Groups) {
 		p.say("", fmt.Sprintf("These are the %d largest groups. --output wide shows all.", len(shown)))
 	}
-	p.say("", "Mend the cause before you send events again. To give them up, use penstock dlq discard with --reason.")
+	p.say("", "Fix the cause before you send events again. To give them up, use penstock dlq discard with --reason.")
 }
 
 func (p *page) group(g apitype.Group, s apitype.Selector) {

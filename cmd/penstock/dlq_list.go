@@ -107,7 +107,7 @@ type anyLetter struct {
 
 func (a *app) dlqShow() *cobra.Command {
 	return a.mayBeStale(&cobra.Command{
-		Use: "show ID", Short: "Show one dead letter, with each failure and the destination's answers", Args: args(cobra.ExactArgs(1)),
+		Use: "show ID", Short: "Show one dead letter, with each failure and the destination's responses", Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			return a.connected(func(c *client.Client) error {
 				raw, err := c.DeadLetter(cmd.Context(), list[0])
@@ -116,7 +116,7 @@ func (a *app) dlqShow() *cobra.Command {
 				}
 				var d anyLetter
 				if err := json.Unmarshal(raw, &d); err != nil {
-					return fmt.Errorf("read answer: %w", err)
+					return fmt.Errorf("read response: %w", err)
 				}
 				return a.present(raw, d.describe)
 			})
@@ -151,7 +151,7 @@ func (d anyLetter) describe(p *page) {
 		p.field("failure", whenText(f.At))
 		p.field("  error", failureText(f.Class, f.Status, f.Error))
 		if f.Response != "" {
-			p.field("  answer", strconv.Quote(f.Response))
+			p.field("  response", strconv.Quote(f.Response))
 		}
 	}
 }

@@ -94,7 +94,7 @@ func TestShowPrintsADeadLetterAsText(t *testing.T) {
 		"GET /v1/dlq/r": `{"id":"r","state":"replayed","resolved_at":"2025-01-02T03:04:05Z"}`,
 	})
 	_, out, _ := cli(t, f, "", "dlq", "show", "d")
-	require.Regexp(t, `(?s)type: +order.refunded\nreason: +422 Unprocessable Entity \(permanent\)\n.*answer: +"no currency"`, out)
+	require.Regexp(t, `(?s)type: +order.refunded\nreason: +422 Unprocessable Entity \(permanent\)\n.*response: +"no currency"`, out)
 	_, out, _ = cli(t, f, "", "dlq", "show", "r")
 	require.Regexp(t, `(?s)state: +replayed.*resolved: +2025`, out)
 }
@@ -220,5 +220,5 @@ func TestADiscardWithoutProgressEnds(t *testing.T) {
 	f := newFake(t, map[string]string{"POST /v1/dlq/discard/selected": `{"selected":5,"remaining":5,"until":"T"}`})
 	code, _, errs := cli(t, f, "", strings.Fields("dlq discard --channel c --emitter e --reason r --yes")...)
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, errs, "no progress (to go on, repeat the command with --emitter e --until T)")
+	require.Contains(t, errs, "no progress (to go on, run the command again with --emitter e --until T)")
 }

@@ -31,7 +31,7 @@ func drillKubernetesCommand(a *app) *cobra.Command {
 		Use:   "kubernetes --namespace NEW --image IMAGE",
 		Short: "Install Penstock in a new namespace, damage it, and check that no event is lost",
 		Long: `Create a namespace and install three nodes with your helm and kubectl. Then delete a pod and its claims under
-load, fill the dead-letter volumes, and restore a backup. An existing namespace is refused.
+load, fill the dead-letter volumes, and restore a backup. An existing namespace is rejected.
 
 The verdict is PASS (exit code 0), FAIL (1) or NOT PROVEN (4). After PASS the namespace is deleted. Otherwise it
 stays, so that you can read the logs.`,
@@ -56,7 +56,7 @@ stays, so that you can read the logs.`,
 	f := c.Flags()
 	f.StringVar(&cfg.Namespace, "namespace", "", "namespace to create")
 	f.StringVar(&cfg.Image, "image", "", "image of this version of Penstock, unless --values names it")
-	f.StringArrayVarP(&cfg.Values, "values", "f", nil, "file with chart values, such as storage classes; may be repeated")
+	f.StringArrayVarP(&cfg.Values, "values", "f", nil, "file with chart values, such as storage classes; may be given several times")
 	f.StringVar(&cfg.Context, "context", "", "context in your kubeconfig (default: the current one)")
 	f.StringVar(&cfg.ClusterDomain, "cluster-domain", "cluster.local", "DNS domain of the Kubernetes cluster")
 	f.StringVar(&pullSecret, "pull-secret", "", "Docker config.json to store in the namespace, for a private registry")

@@ -65,7 +65,7 @@ func (a *app) emitterList() *cobra.Command {
 					return err
 				}
 				if len(all.Silent) > 0 {
-					defer a.warn([]string{"no answer from " + strings.Join(all.Silent, ", ") + ", so the state of their emitters is unknown"})
+					defer a.warn([]string{"no response from " + strings.Join(all.Silent, ", ") + ", so the state of their emitters is unknown"})
 				}
 				return a.present(all, func(p *page) { p.emitters(all.Emitters, time.Now()) })
 			})
@@ -117,7 +117,7 @@ func (p *page) emitter(e apitype.Emitter) {
 	if f := e.LastFailure; f != nil {
 		p.field("last failure", whenText(f.At))
 		p.field("  error", failureText(f.Class, f.Status, f.Error))
-		p.field("  answer", quoted(f.Response))
+		p.field("  response", quoted(f.Response))
 	}
 	p.field("next attempt", when(e.NextAttempt))
 	if e.Pace > 0 {
@@ -127,7 +127,7 @@ func (p *page) emitter(e apitype.Emitter) {
 
 func (a *app) emitterTest() *cobra.Command {
 	var reason string
-	c := a.emitterVerb("test", "Try an emitter's destination once, and print the answer",
+	c := a.emitterVerb("test", "Try an emitter's destination once, and print the response",
 		`Send one request that is marked as a test to a webhook. For other kinds, make a check that writes nothing.
 The emitter's owner does this, with its network and its secrets. The test is audited, and changes no ledger.
 The exit code is 1 if the test fails.`,
@@ -147,7 +147,7 @@ The exit code is 1 if the test fails.`,
 				p.field("event", t.EventID)
 				p.field("took", fmt.Sprintf("%s, from %s", t.Took, t.Node))
 				if t.OK && t.EventID != "" {
-					p.say("", "The destination may still refuse other types than that of the test. See: penstock emitter show "+channel+"/"+name)
+					p.say("", "The destination may still reject other types than that of the test. See: penstock emitter show "+channel+"/"+name)
 				}
 			}), failed)
 		})

@@ -44,7 +44,7 @@ func (a *app) emitterRetry() *cobra.Command {
 	var reason string
 	var wait time.Duration
 	c := a.emitterVerb("retry", "Probe the destination now, and try all parked keys now",
-		`End an emitter's waits after you have mended its destination. The command then watches the emitter, and says what
+		`End an emitter's waits after you have fixed its destination. The command then watches the emitter, and says what
 came of it. The exit code is 1 if the emitter fails again, and 4 if no attempt has ended in time.
 Dead letters need "dlq replay" instead.`,
 		func(ctx context.Context, c *client.Client, channel, name string) error {

@@ -18,7 +18,7 @@ func TestEmitterListAndShowNameTheCause(t *testing.T) {
 	code, out, errs := cli(t, f, "", "emitter", "list", "orders")
 	require.Zero(t, code, errs)
 	require.Regexp(t, `orders/crm +down .* 2,400 .* connection refused`, out)
-	require.Contains(t, errs, "no answer from n3")
+	require.Contains(t, errs, "no response from n3")
 	require.Equal(t, []string{"GET /v1/emitters?channel=orders"}, f.requests)
 
 	code, out, errs = cli(t, f, "", "emitter", "show", "orders/crm")

@@ -23,7 +23,7 @@ func (a *app) healthCommand() *cobra.Command {
 		Short: "Check that every node in --addr is alive, or ready",
 		Long: `Check /healthz of every node in --addr, or /readyz with --ready. A node is ready when it has caught up,
 can serve requests and knows a leader. The exit code is 1 if any node fails the check.
-A standby is never ready; "status --check" checks a holder together with its standby.
+A standby is never ready; "status --check" checks an active node together with its standby.
 The check needs no token. With a viewer's token, --ready also shows why a node is not ready.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -25,7 +25,7 @@ func newJobStarter(a *app, c *cobra.Command, kind string) *jobStarter {
 	f := c.Flags()
 	f.Uint64Var(&s.req.FromIndex, "from-index", 0, "start at this log index")
 	f.StringVar(&s.req.Rate, "rate", "", "send at most this many events, such as 100/s")
-	f.BoolVar(&s.req.NewIDs, "new-ids", false, "give the events new ids, so that the destination cannot ignore them as repeats")
+	f.BoolVar(&s.req.NewIDs, "new-ids", false, "give the events new ids, so that the destination cannot ignore them as duplicates")
 	f.StringVar(&s.req.Reason, "reason", "", "reason to record in the audit trail")
 	f.BoolVar(&s.dryRun, "dry-run", false, "show the planned attempts without making them")
 	f.BoolVar(&s.wait, "wait", false, waitUsage)

@@ -36,7 +36,7 @@ func (a *app) serverCommand() *cobra.Command {
 		Long: `Run one node. Flags override PENSTOCK_SECTION_KEY variables, which override the file.
 Run "penstock config example" to see all settings.
 
-SIGTERM or SIGINT drains the node: it answers accepted requests, commits pending results and transfers its
+SIGTERM or SIGINT drains the node: it finishes accepted requests, commits pending results and transfers its
 leadership. A second signal shortens the drain. SIGHUP reloads the configuration and logs the changes.`,
 		Args: args(cobra.NoArgs),
 	}

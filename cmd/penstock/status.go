@@ -117,7 +117,7 @@ func (o overview) nodeTable(w io.Writer) {
 		role := "nonvoter"
 		switch {
 		case len(o.Nodes) == 1 && len(o.standbys()) > 0:
-			role = "holder"
+			role = "active"
 		case n.Leader:
 			role = "leader"
 		case n.Voter:

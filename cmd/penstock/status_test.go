@@ -18,7 +18,7 @@ const (
 		"nodes":[{"id":"a","voter":true,"leader":true,"state":"ready","owns":1}],"totals":{"channels":1,"emitters":1},
 		"emitters":[{"channel":"orders","name":"crm","kind":"webhook","state":"ok","ledger":{"owner":"a"},"recent":{"delivered":20}}]}`
 	downFinding = `{"kind":"destination-down","severity":"critical","title":"orders/crm has been down for 2 minutes",
-		"cause":"The last attempt failed: connection refused.","consequence":"2,400 events wait.","remedy":"Mend the destination.",
+		"cause":"The last attempt failed: connection refused.","consequence":"2,400 events wait.","remedy":"Fix the destination.",
 		"command":"penstock emitter retry orders/crm"}`
 	downEmitter = `"channel":"orders","name":"crm","kind":"webhook","state":"down","detail":"connection refused","oldest_pending":"2025-01-02T03:02:00Z",
 		"ledger":{"owner":"n2","pending":2400},"last_failure":{"at":"2025-01-02T03:04:00Z","class":"transient","error":"connection refused"}`
@@ -104,7 +104,7 @@ func TestStatusOfANodeWithoutADiagnosisSaysWhatItCannotKnow(t *testing.T) {
 	limited := newFake(t, map[string]string{"GET /v1/cluster": `{"node_id":"n1","members":[{"id":"n1","reachable":true},{"id":"n2"}]}`})
 	code, out, errs := cli(t, limited, "", "status")
 	require.Zero(t, code, errs)
-	require.Regexp(t, `(?s)^n1 knows no leader\n.*n2 does not answer.*cannot say how delivery fares\n  It answered: `, out)
+	require.Regexp(t, `(?s)^n1 knows no leader\n.*n2 does not respond.*cannot say how delivery fares\n  It responded: `, out)
 
 	_, out, _ = cli(t, nil, "", "status", "--addr", limited.URL+","+statusOf(t, healthyStatus).URL)
 	require.Contains(t, out, "All is well", "a node that can say more is preferred")
@@ -114,7 +114,7 @@ func TestAHolderWithItsStandbyIsHealthy(t *testing.T) {
 	holder, standby := statusOf(t, healthyStatus), standbyNamed(t, "b")
 	code, out, errs := cli(t, nil, "", "status", "--check", "--addr", standby.URL+","+holder.URL)
 	require.Zero(t, code, errs)
-	require.Regexp(t, `(?s)^All is well\n.*\na +holder +ready.*\nb +standby +ready`, out)
+	require.Regexp(t, `(?s)^All is well\n.*\na +active +ready.*\nb +standby +ready`, out)
 
 	code, out, _ = cli(t, nil, "", "status", "--check", "--addr", holder.URL+","+unreachable.URL)
 	require.Equal(t, exitFailed, code, "only --addr knows of a standby that is down")
@@ -130,7 +130,7 @@ func TestAFrozenNodeDoesNotHoldUpTheStatus(t *testing.T) {
 	frozen := serving(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	code, out, errs := cli(t, nil, "", "status", "--timeout", "1h", "--addr", frozen.URL+","+statusOf(t, healthyStatus).URL)
 	require.Zero(t, code, errs)
-	require.Contains(t, out, "no answer within")
+	require.Contains(t, out, "no response within")
 	require.Contains(t, out, "orders/crm")
 }
 
@@ -164,7 +164,7 @@ func TestTopKeepsTheLastAnswerAndRestoresTheScreen(t *testing.T) {
 	f.Close()
 	require.NoError(t, live.renew(t.Context()))
 	live.leave()
-	require.Regexp(t, `(?s)No node answers, so this is .* old.*orders/crm has been down.*\x1b\[\?1049l$`, out.String())
+	require.Regexp(t, `(?s)No node responds, so this is .* old.*orders/crm has been down.*\x1b\[\?1049l$`, out.String())
 }
 
 func TestTopInAPipePrintsPlainOverviews(t *testing.T) {

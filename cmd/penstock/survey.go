@@ -77,7 +77,7 @@ type overview struct {
 func (s *survey) take(ctx context.Context, top int) (overview, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	late := fmt.Errorf("no answer within %s of another node's", lateAfter)
+	late := fmt.Errorf("no response within %s of another node's", lateAfter)
 	hurry := sync.OnceFunc(func() { time.AfterFunc(lateAfter, func() { cancel(late) }) })
 	replies := make([]reply, len(s.clients))
 	var asking sync.WaitGroup
@@ -121,7 +121,7 @@ const (
 	kindNoLeader      = "no-leader"
 	kindNodeSilent    = "node-silent"
 	kindNoDiagnosis   = "no-diagnosis"
-	kindNoHolder      = "no-holder"
+	kindNoHolder      = "no-active-node"
 	kindAddressSilent = "address-silent"
 )
 
@@ -139,13 +139,13 @@ func statusOfMembers(c apitype.Cluster, why *client.Problem) apitype.Status {
 		if !m.Reachable {
 			n.State = apitype.NodeSilent
 			addFinding(&s, apitype.Finding{
-				Kind: kindNodeSilent, Severity: apitype.Warning, Node: m.ID, Title: m.ID + " does not answer",
+				Kind: kindNodeSilent, Severity: apitype.Warning, Node: m.ID, Title: m.ID + " does not respond",
 				Consequence: "The cluster has fewer nodes to spare.", Remedy: "Start the node, or see its log.", Command: "penstock cluster members",
 			})
 		}
 		s.Nodes = append(s.Nodes, n)
 	}
-	cause := "It answered: " + words.Sentence(why.Error())
+	cause := "It responded: " + words.Sentence(why.Error())
 	addFinding(&s, apitype.Finding{
 		Kind: kindNoDiagnosis, Severity: apitype.Warning, Node: c.NodeID, Title: c.NodeID + " cannot say how delivery fares", Cause: cause,
 		Consequence: "A failing destination would not show here.", Remedy: "See the ledger, or ask another node.", Command: "penstock ledger",
@@ -181,9 +181,9 @@ func overviewOf(replies []reply) (overview, error) {
 		return o, best.err
 	case !o.answered:
 		addFinding(&o.Status, apitype.Finding{
-			Kind: kindNoHolder, Severity: apitype.Critical, Title: "Only a standby answers", Cause: best.Node + " says: " + words.Sentence(best.Reason),
-			Consequence: "Without a holder, no events are accepted or delivered.",
-			Remedy:      "Put the holder's address into --addr too. If the holder has failed, a standby takes over within seconds.",
+			Kind: kindNoHolder, Severity: apitype.Critical, Title: "Only a standby responds", Cause: best.Node + " says: " + words.Sentence(best.Reason),
+			Consequence: "Without an active node, no events are accepted or delivered.",
+			Remedy:      "Put the active node's address into --addr too. If the active node has failed, a standby takes over within seconds.",
 		})
 	case len(standbys) > 0:
 		o.Summary = fmt.Sprintf("%s holds the log. Standby: %s.", o.NodeID, strings.Join(standbys, ", "))

@@ -161,7 +161,7 @@ func (a *app) writeIssued(dir certs.Directory, list []issued) error {
 func (a *app) tlsShow() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show FILE...",
-		Short: "Show the holder, hosts, issuer and expiry of certificates",
+		Short: "Show the subject, hosts, issuer and expiry of certificates",
 		Long:  "Shows every certificate in the PEM files. To verify a node's files, run `penstock config check`.",
 		Args:  args(cobra.MinimumNArgs(1)),
 		RunE:  func(_ *cobra.Command, files []string) error { return a.printCertificates(files) },
@@ -170,7 +170,7 @@ func (a *app) tlsShow() *cobra.Command {
 
 type certificateInfo struct {
 	File    string    `json:"file"`
-	Holder  string    `json:"holder"` // the Penstock identity, or else the common name
+	Holder  string    `json:"subject"` // the Penstock identity, or else the common name
 	Hosts   []string  `json:"hosts,omitempty"`
 	Issuer  string    `json:"issuer"`
 	Serial  string    `json:"serial"`
@@ -206,7 +206,7 @@ func (a *app) printCertificates(files []string) error {
 		return err
 	}
 	return a.print(map[string]any{"certificates": infos}, func(w io.Writer) {
-		row(w, "FILE", "HOLDER", "HOSTS", "ISSUER", "EXPIRES")
+		row(w, "FILE", "SUBJECT", "HOSTS", "ISSUER", "EXPIRES")
 		for _, i := range infos {
 			expires := i.Expires.Format(time.DateOnly)
 			if time.Now().After(i.Expires) {

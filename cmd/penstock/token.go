@@ -67,8 +67,8 @@ file of --write, unless --secret-ref names the place where the nodes will find i
 			return a.issueToken(e, write, add)
 		},
 	}
-	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "role to grant, such as viewer, producer:orders or 'producer:orders source=erp/*'; may be repeated")
-	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "role to deny even if --allow grants it; may be repeated")
+	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "role to grant, such as viewer, producer:orders or 'producer:orders source=erp/*'; may be given several times")
+	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "role to deny even if --allow grants it; may be given several times")
 	c.Flags().Int64Var(&e.Quota.Events, "quota-events", 0, "events per second that each node accepts from this token; 0: no limit")
 	c.Flags().TextVar(&e.Quota.Bytes, "quota-bytes", e.Quota.Bytes, "the same for the `size` of the events, as 10MiB")
 	c.Flags().BoolVar(&accessKey, "access-key", false, "generate an access key for the SQS port (requires --write)")

@@ -96,7 +96,7 @@ copy has changed. It notices that within a second.`,
 		}
 		rest, err := withoutToken(text, at)
 		if err != nil {
-			return fmt.Errorf("%s is unchanged, because a node would refuse it without %s, and keep the token: %w", file, list[0], err)
+			return fmt.Errorf("%s is unchanged, because a node would reject it without %s, and keep the token: %w", file, list[0], err)
 		}
 		if err := rewrite(file, len(text), rest); err != nil {
 			return fmt.Errorf("write %s: %w", file, err)

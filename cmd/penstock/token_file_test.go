@@ -36,7 +36,7 @@ func TestRevokeRemovesOneTokenAndKeepsTheRest(t *testing.T) {
 	_, errs = run(exitFailed, "revoke", "shop", "--file", file)
 	require.Contains(t, errs, `has no token "shop"`)
 	_, errs = run(exitFailed, "revoke", "erp", "--file", file)
-	require.Contains(t, errs, "a node would refuse it", "a node keeps its tokens if the file has none")
+	require.Contains(t, errs, "a node would reject it", "a node keeps its tokens if the file has none")
 
 	add("crm")
 	out, _ = run(0, "list", "--file", file, "-o", "json")

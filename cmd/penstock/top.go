@@ -71,7 +71,7 @@ func (t *top) renew(ctx context.Context) error {
 	}
 	p := t.newPage()
 	if err != nil {
-		p.line(red, fmt.Sprintf("No node answers, so this is %s old: %v", words.Duration(time.Since(t.at)), err))
+		p.line(red, fmt.Sprintf("No node responds, so this is %s old: %v", words.Duration(time.Since(t.at)), err))
 	}
 	t.last.summarize(p)
 	_, rows := sizeOf(t.stdout)

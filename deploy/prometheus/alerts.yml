@@ -64,14 +64,14 @@ groups:
           summary: "{{ $labels.instance }} accepted invalid events as poison"
           description: "A signed webhook or another event could not be used. Its raw bytes are kept."
           runbook: docs/operate/alerts.md#penstockpoisonaccepted
-      # A series begins with its first refusal, which increase does not see. The second half finds new series.
+      # A series begins with its first rejection, which increase does not see. The second half finds new series.
       - alert: PenstockRequestsRejected
         expr: 'sum by (channel, reason) (increase(penstock_node_rejected_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"}[15m]) > 0 or (penstock_node_rejected_requests_total{channel!="",reason=~"bad-event|bad-request|conflict|forbidden|inbound|no-such-channel|signature|too-large|unauthorized|unsupported-media-type"} unless penstock_node_rejected_requests_total offset 15m)) > 0'
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.channel }} refused requests: {{ $labels.reason }}"
-          description: "Their events were not stored, and the sender may not repeat them."
+          summary: "{{ $labels.channel }} rejected requests: {{ $labels.reason }}"
+          description: "Their events were not stored, and the sender might not retry them."
           runbook: docs/operate/alerts.md#penstockrequestsrejected
       - alert: PenstockPoisonRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"poison\"}[5m])) > 0.1"
@@ -89,26 +89,26 @@ groups:
           severity: warning
         annotations:
           summary: "The backlog of {{ $labels.channel }}/{{ $labels.emitter }} is at half of its limit"
-          description: "At the limit, its oldest deliveries become dead letters or the channel refuses events."
+          description: "At the limit, its oldest deliveries become dead letters or the channel rejects events."
           runbook: docs/operate/alerts.md#penstockbackloghalffull
-      - alert: PenstockLogHalfHeld
-        expr: "max by (instance) (penstock_retention_held_ratio) > 0.5"
+      - alert: PenstockLogHalfPinned
+        expr: "max by (instance) (penstock_retention_pinned_ratio) > 0.5"
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: "Undelivered events and dead letters hold half of the log on {{ $labels.instance }}"
-          description: "At its share of the log, a channel refuses events or loses its oldest dead letters, depending on `overflow`."
-          runbook: docs/operate/alerts.md#penstockloghalfheld
-      - alert: PenstockSharedResourceHalfUsed
-        expr: 'max by (resource) (sum by (instance, resource) (penstock_share_held_ratio{resource!="log"})) > 0.5'
+          description: "At its quota of the log, a channel rejects events or loses its oldest dead letters, depending on `overflow`."
+          runbook: docs/operate/alerts.md#penstockloghalfpinned
+      - alert: PenstockQuotaHalfUsed
+        expr: 'max by (resource) (sum by (instance, resource) (penstock_quota_used_ratio{resource!="log"})) > 0.5'
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "Half of the cluster's room for {{ $labels.resource }} is in use"
-          description: "At its share, the channel that holds most is refused or held. Beyond the limit of carried ranges, one backlog pins the whole log."
-          runbook: docs/operate/alerts.md#penstocksharedresourcehalfused
+          summary: "Half of the cluster's capacity for {{ $labels.resource }} is in use"
+          description: "At its quota, the channel that uses most is blocked, or its events are rejected. Beyond the limit of carried ranges, one backlog pins the whole log."
+          runbook: docs/operate/alerts.md#penstockquotahalfused
       - alert: PenstockDeadLetterVolumeBytes
         expr: "max by (instance) (penstock_dlq_size_bytes / penstock_dlq_max_bytes) > 0.5"
         for: 10m
@@ -116,7 +116,7 @@ groups:
           severity: warning
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} is half full"
-          description: "At its share of the volume, a channel is held or loses its oldest records, depending on `overflow`."
+          description: "At its quota of the volume, a channel is blocked or loses its oldest records, depending on `overflow`."
           runbook: docs/operate/alerts.md#penstockdeadlettervolumebytes
       - alert: PenstockDeadLetterVolumeFull
         expr: "max by (instance) (penstock_dlq_full) > 0"
@@ -125,7 +125,7 @@ groups:
           severity: critical
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} is full"
-          description: "A channel has its share of the volume. Its emitters deliver nothing until there is room. Nothing is lost."
+          description: "A channel has reached its quota of the volume. Its emitters deliver nothing until there is space. Nothing is lost."
           runbook: docs/operate/alerts.md#penstockdeadlettervolumefull
       - alert: PenstockDeadLetterWriteFailures
         expr: "sum by (instance) (increase(penstock_dlq_write_failures_total[5m])) > 0"
@@ -149,17 +149,17 @@ groups:
           severity: critical
         annotations:
           summary: "Dead letters are dropped on {{ $labels.instance }}"
-          description: "`overflow: drop_oldest` makes room by discarding. Each one is in the audit trail and in the ledger as discarded."
+          description: "`overflow: drop_oldest` frees space by discarding. Each one is in the audit trail and in the ledger as discarded."
           runbook: docs/operate/alerts.md#penstockdeadlettersdropped
-      - alert: PenstockEmitterHeld
-        expr: "max by (channel, emitter, instance) (penstock_emit_held) > 0"
+      - alert: PenstockEmitterBlocked
+        expr: "max by (channel, emitter, instance) (penstock_emit_blocked) > 0"
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.channel }}/{{ $labels.emitter }} is held on {{ $labels.instance }}"
+          summary: "{{ $labels.channel }}/{{ $labels.emitter }} is blocked on {{ $labels.instance }}"
           description: "The emitter has stopped delivering because it cannot write dead letters."
-          runbook: docs/operate/alerts.md#penstockemitterheld
+          runbook: docs/operate/alerts.md#penstockemitterblocked
       - alert: PenstockEmitterStuck
         expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome!~\"replay_.*\"}[10m])) > 0) unless on (channel, emitter) penstock_emit_queue_events"
         for: 10m
@@ -167,7 +167,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} has pending deliveries but makes no attempts"
-          description: "It is paused, held, without an owner, or its owner cannot read the log."
+          description: "It is paused, blocked, without an owner, or its owner cannot read the log."
           runbook: docs/operate/alerts.md#penstockemitterstuck
       - alert: PenstockQueueWaiting
         expr: "max by (channel, emitter) (penstock_emit_queue_oldest_ready_seconds) > 600"
@@ -229,8 +229,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The destination of {{ $labels.channel }}/{{ $labels.emitter }} refuses the credentials"
-          description: "The destination answers 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
+          summary: "The destination of {{ $labels.channel }}/{{ $labels.emitter }} rejects the credentials"
+          description: "The destination returns 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
           runbook: docs/operate/alerts.md#penstockauthfailing
       - alert: PenstockIntentWithoutOutcome
         expr: "max(penstock_audit_oldest_open_seconds) > 120"
@@ -366,7 +366,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.channel }} is close to its limit of producer ids"
-          description: "At the limit, a channel with on_full: reject answers 429 to new ids, and one with shorten forgets the oldest early."
+          description: "At the limit, a channel with on_full: reject returns 429 to new ids, and one with shorten forgets the oldest early."
           runbook: docs/operate/alerts.md#penstockdedupnearlyfull
       - alert: PenstockDedupMemoryNearBound
         expr: "max(penstock_fsm_dedup_bytes > 0.9 * penstock_fsm_dedup_bound_bytes and penstock_fsm_dedup_bound_bytes > 0) > 0"
@@ -375,7 +375,7 @@ groups:
           severity: warning
         annotations:
           summary: "Producer ids use over 90% of their memory limit"
-          description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: reject may answer 429."
+          description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: reject may return 429."
           runbook: docs/operate/alerts.md#penstockdedupmemorynearbound
       - alert: PenstockDedupWindowShortened
         expr: "min by (channel) (penstock_fsm_dedup_window_seconds / penstock_fsm_dedup_declared_window_seconds) < 1"
@@ -384,7 +384,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.channel }} has a shorter dedup window than its spec declares"
-          description: "The channel ran out of room for ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
+          description: "The channel reached its limit of ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
           runbook: docs/operate/alerts.md#penstockdedupwindowshortened
       - alert: PenstockTLSNotRequired
         expr: "max by (instance, port) (penstock_tls_mode{mode=\"accept\"}) == 1"
@@ -402,7 +402,7 @@ groups:
           severity: warning
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
-          description: "After that, clients and other nodes refuse this node."
+          description: "After that, clients and other nodes reject this node."
           runbook: docs/operate/alerts.md#penstockcertificateexpiressoon
       - alert: PenstockTLSReloadFailing
         expr: "max by (instance) (penstock_tls_reload_failing) == 1"
@@ -420,7 +420,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot fetch the keys of the OIDC issuer"
-          description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
+          description: "The node keeps the last keys for 24 hours. After that, or after a restart, it rejects OIDC tokens."
           runbook: docs/operate/alerts.md#penstockissuerunreachable
       - alert: PenstockSourceDown
         expr: "max by (channel, source) (penstock_source_up) == 0"
@@ -447,7 +447,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot update the offsets table"
-          description: "A source that resumed from the table would repeat more records."
+          description: "A source that resumed from the table would send more duplicate records."
           runbook: docs/operate/alerts.md#penstockoffsetsbehind
       - alert: PenstockOffsetsConflict
         expr: "penstock_offsets_conflict == 1"
@@ -492,7 +492,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} sees no new object in the bucket"
-          description: "A holder cannot accept events, and a standby cannot take over."
+          description: "An active node cannot accept events, and a standby cannot take over."
           runbook: docs/operate/alerts.md#penstockbucketsilent
       - alert: PenstockBucketErrors
         expr: "sum by (instance) (rate(penstock_bucket_failed_requests_total[5m])) > 0.1"
@@ -501,7 +501,7 @@ groups:
           severity: warning
         annotations:
           summary: "Requests of {{ $labels.instance }} to the bucket keep failing"
-          description: "The node repeats them, so acknowledgements or deletions are late."
+          description: "The node retries them, so acknowledgements or deletions are late."
           runbook: docs/operate/alerts.md#penstockbucketerrors
       - alert: PenstockBucketTakeOvers
         expr: "max by (instance) (changes(penstock_bucket_epoch[15m])) > 4"

@@ -204,16 +204,16 @@ tests:
               channel: c
               reason: inbound
             exp_annotations:
-              summary: "c refused requests: inbound"
-              description: "Their events were not stored, and the sender may not repeat them."
+              summary: "c rejected requests: inbound"
+              description: "Their events were not stored, and the sender might not retry them."
               runbook: docs/operate/alerts.md#penstockrequestsrejected
           - exp_labels:
               severity: warning
               channel: new
               reason: bad-event
             exp_annotations:
-              summary: "new refused requests: bad-event"
-              description: "Their events were not stored, and the sender may not repeat them."
+              summary: "new rejected requests: bad-event"
+              description: "Their events were not stored, and the sender might not retry them."
               runbook: docs/operate/alerts.md#penstockrequestsrejected
   - interval: 1m
     name: PenstockRequestsRejected is quiet
@@ -269,7 +269,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "The backlog of c/e is at half of its limit"
-              description: "At the limit, its oldest deliveries become dead letters or the channel refuses events."
+              description: "At the limit, its oldest deliveries become dead letters or the channel rejects events."
               runbook: docs/operate/alerts.md#penstockbackloghalffull
   - interval: 1m
     name: PenstockBacklogHalfFull is quiet
@@ -281,29 +281,29 @@ tests:
         alertname: PenstockBacklogHalfFull
         exp_alerts: []
   - interval: 1m
-    name: PenstockLogHalfHeld fires
+    name: PenstockLogHalfPinned fires
     input_series:
-      - series: 'penstock_retention_held_ratio{instance="a"}'
+      - series: 'penstock_retention_pinned_ratio{instance="a"}'
         values: '0.51x5'
     alert_rule_test:
       - eval_time: 2m
-        alertname: PenstockLogHalfHeld
+        alertname: PenstockLogHalfPinned
         exp_alerts:
           - exp_labels:
               severity: warning
               instance: a
             exp_annotations:
               summary: "Undelivered events and dead letters hold half of the log on a"
-              description: "At its share of the log, a channel refuses events or loses its oldest dead letters, depending on `overflow`."
-              runbook: docs/operate/alerts.md#penstockloghalfheld
+              description: "At its quota of the log, a channel rejects events or loses its oldest dead letters, depending on `overflow`."
+              runbook: docs/operate/alerts.md#penstockloghalfpinned
   - interval: 1m
-    name: PenstockLogHalfHeld is quiet
+    name: PenstockLogHalfPinned is quiet
     input_series:
-      - series: 'penstock_retention_held_ratio{instance="a"}'
+      - series: 'penstock_retention_pinned_ratio{instance="a"}'
         values: '0.49x5'
     alert_rule_test:
       - eval_time: 2m
-        alertname: PenstockLogHalfHeld
+        alertname: PenstockLogHalfPinned
         exp_alerts: []
   - interval: 1m
     name: PenstockDeadLetterVolumeBytes fires
@@ -321,7 +321,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The dead-letter volume on a is half full"
-              description: "At its share of the volume, a channel is held or loses its oldest records, depending on `overflow`."
+              description: "At its quota of the volume, a channel is blocked or loses its oldest records, depending on `overflow`."
               runbook: docs/operate/alerts.md#penstockdeadlettervolumebytes
   - interval: 1m
     name: PenstockDeadLetterVolumeBytes is quiet
@@ -335,33 +335,33 @@ tests:
         alertname: PenstockDeadLetterVolumeBytes
         exp_alerts: []
   - interval: 1m
-    name: PenstockSharedResourceHalfUsed fires
+    name: PenstockQuotaHalfUsed fires
     input_series:
-      - series: 'penstock_share_held_ratio{instance="a",resource="carried_ranges",channel="x"}'
+      - series: 'penstock_quota_used_ratio{instance="a",resource="carried_ranges",channel="x"}'
         values: '0.3x30'
-      - series: 'penstock_share_held_ratio{instance="a",resource="carried_ranges",channel="y"}'
+      - series: 'penstock_quota_used_ratio{instance="a",resource="carried_ranges",channel="y"}'
         values: '0.3x30'
     alert_rule_test:
       - eval_time: 28m
-        alertname: PenstockSharedResourceHalfUsed
+        alertname: PenstockQuotaHalfUsed
         exp_alerts:
           - exp_labels:
               severity: warning
               resource: carried_ranges
             exp_annotations:
-              summary: "Half of the cluster's room for carried_ranges is in use"
-              description: "At its share, the channel that holds most is refused or held. Beyond the limit of carried ranges, one backlog pins the whole log."
-              runbook: docs/operate/alerts.md#penstocksharedresourcehalfused
+              summary: "Half of the cluster's capacity for carried_ranges is in use"
+              description: "At its quota, the channel that uses most is blocked, or its events are rejected. Beyond the limit of carried ranges, one backlog pins the whole log."
+              runbook: docs/operate/alerts.md#penstockquotahalfused
   - interval: 1m
-    name: PenstockSharedResourceHalfUsed is quiet
+    name: PenstockQuotaHalfUsed is quiet
     input_series:
-      - series: 'penstock_share_held_ratio{instance="a",resource="carried_ranges",channel="x"}'
+      - series: 'penstock_quota_used_ratio{instance="a",resource="carried_ranges",channel="x"}'
         values: '0.3x30'
-      - series: 'penstock_share_held_ratio{instance="b",resource="carried_ranges",channel="x"}'
+      - series: 'penstock_quota_used_ratio{instance="b",resource="carried_ranges",channel="x"}'
         values: '0.3x30'
     alert_rule_test:
       - eval_time: 28m
-        alertname: PenstockSharedResourceHalfUsed
+        alertname: PenstockQuotaHalfUsed
         exp_alerts: []
   - interval: 1m
     name: PenstockDeadLetterVolumeFull fires
@@ -377,7 +377,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The dead-letter volume on a is full"
-              description: "A channel has its share of the volume. Its emitters deliver nothing until there is room. Nothing is lost."
+              description: "A channel has reached its quota of the volume. Its emitters deliver nothing until there is space. Nothing is lost."
               runbook: docs/operate/alerts.md#penstockdeadlettervolumefull
   - interval: 1m
     name: PenstockDeadLetterVolumeFull is quiet
@@ -452,7 +452,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Dead letters are dropped on a"
-              description: "`overflow: drop_oldest` makes room by discarding. Each one is in the audit trail and in the ledger as discarded."
+              description: "`overflow: drop_oldest` frees space by discarding. Each one is in the audit trail and in the ledger as discarded."
               runbook: docs/operate/alerts.md#penstockdeadlettersdropped
   - interval: 1m
     name: PenstockDeadLettersDropped is quiet
@@ -464,13 +464,13 @@ tests:
         alertname: PenstockDeadLettersDropped
         exp_alerts: []
   - interval: 1m
-    name: PenstockEmitterHeld fires
+    name: PenstockEmitterBlocked fires
     input_series:
-      - series: 'penstock_emit_held{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_blocked{channel="c",emitter="e",instance="a"}'
         values: '1x30'
     alert_rule_test:
       - eval_time: 28m
-        alertname: PenstockEmitterHeld
+        alertname: PenstockEmitterBlocked
         exp_alerts:
           - exp_labels:
               severity: critical
@@ -478,17 +478,17 @@ tests:
               emitter: e
               instance: a
             exp_annotations:
-              summary: "c/e is held on a"
+              summary: "c/e is blocked on a"
               description: "The emitter has stopped delivering because it cannot write dead letters."
-              runbook: docs/operate/alerts.md#penstockemitterheld
+              runbook: docs/operate/alerts.md#penstockemitterblocked
   - interval: 1m
-    name: PenstockEmitterHeld is quiet
+    name: PenstockEmitterBlocked is quiet
     input_series:
-      - series: 'penstock_emit_held{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_blocked{channel="c",emitter="e",instance="a"}'
         values: '0x30'
     alert_rule_test:
       - eval_time: 28m
-        alertname: PenstockEmitterHeld
+        alertname: PenstockEmitterBlocked
         exp_alerts: []
   - interval: 1m
     name: PenstockEmitterStuck fires
@@ -507,7 +507,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "c/e has pending deliveries but makes no attempts"
-              description: "It is paused, held, without an owner, or its owner cannot read the log."
+              description: "It is paused, blocked, without an owner, or its owner cannot read the log."
               runbook: docs/operate/alerts.md#penstockemitterstuck
   - interval: 1m
     name: PenstockEmitterStuck is quiet
@@ -734,8 +734,8 @@ tests:
               channel: c
               emitter: e
             exp_annotations:
-              summary: "The destination of c/e refuses the credentials"
-              description: "The destination answers 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
+              summary: "The destination of c/e rejects the credentials"
+              description: "The destination returns 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
               runbook: docs/operate/alerts.md#penstockauthfailing
   - interval: 1m
     name: PenstockAuthFailing is quiet
@@ -1232,7 +1232,7 @@ tests:
               channel: c
             exp_annotations:
               summary: "c is close to its limit of producer ids"
-              description: "At the limit, a channel with on_full: reject answers 429 to new ids, and one with shorten forgets the oldest early."
+              description: "At the limit, a channel with on_full: reject returns 429 to new ids, and one with shorten forgets the oldest early."
               runbook: docs/operate/alerts.md#penstockdedupnearlyfull
   - interval: 1m
     name: PenstockDedupNearlyFull is quiet
@@ -1258,7 +1258,7 @@ tests:
               severity: warning
             exp_annotations:
               summary: "Producer ids use over 90% of their memory limit"
-              description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: reject may answer 429."
+              description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: reject may return 429."
               runbook: docs/operate/alerts.md#penstockdedupmemorynearbound
   - interval: 1m
     name: PenstockDedupMemoryNearBound is quiet
@@ -1291,7 +1291,7 @@ tests:
               channel: c
             exp_annotations:
               summary: "c has a shorter dedup window than its spec declares"
-              description: "The channel ran out of room for ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
+              description: "The channel reached its limit of ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
               runbook: docs/operate/alerts.md#penstockdedupwindowshortened
   - interval: 1m
     name: PenstockDedupWindowShortened is quiet
@@ -1345,7 +1345,7 @@ tests:
               certificate: node
             exp_annotations:
               summary: "The node certificate of a expires within 14 days"
-              description: "After that, clients and other nodes refuse this node."
+              description: "After that, clients and other nodes reject this node."
               runbook: docs/operate/alerts.md#penstockcertificateexpiressoon
   - interval: 1m
     name: PenstockCertificateExpiresSoon is quiet
@@ -1395,7 +1395,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "a cannot fetch the keys of the OIDC issuer"
-              description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
+              description: "The node keeps the last keys for 24 hours. After that, or after a restart, it rejects OIDC tokens."
               runbook: docs/operate/alerts.md#penstockissuerunreachable
   - interval: 1m
     name: PenstockIssuerUnreachable is quiet
@@ -1557,7 +1557,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "a cannot update the offsets table"
-              description: "A source that resumed from the table would repeat more records."
+              description: "A source that resumed from the table would send more duplicate records."
               runbook: docs/operate/alerts.md#penstockoffsetsbehind
   - interval: 1m
     name: PenstockOffsetsBehind is quiet
@@ -1607,7 +1607,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "a sees no new object in the bucket"
-              description: "A holder cannot accept events, and a standby cannot take over."
+              description: "An active node cannot accept events, and a standby cannot take over."
               runbook: docs/operate/alerts.md#penstockbucketsilent
   - interval: 1m
     name: PenstockBucketSilent is quiet
@@ -1632,7 +1632,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Requests of a to the bucket keep failing"
-              description: "The node repeats them, so acknowledgements or deletions are late."
+              description: "The node retries them, so acknowledgements or deletions are late."
               runbook: docs/operate/alerts.md#penstockbucketerrors
   - interval: 1m
     name: PenstockBucketErrors is quiet

@@ -76,7 +76,7 @@ func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	if err := turns.Acquire(ctx, owner); err != nil {
-		return fmt.Errorf("wait for the CPU share of callers without a credential: %w", err)
+		return fmt.Errorf("wait for the CPU quota of callers without a credential: %w", err)
 	}
 	defer turns.Release(owner)
 	switch wait := b.book(cost); {

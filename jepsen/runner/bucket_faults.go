@@ -83,7 +83,7 @@ func (f *bucketFault) findRoles(ctx context.Context) error {
 	pause(ctx, 1500*time.Millisecond)
 	for i, c := range r.clients {
 		a := c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)
-		if bytes.Contains(a.Body, []byte("the holder is")) && r.clients[1-i].Ready(ctx) && r.env.Acked.Load() > before {
+		if bytes.Contains(a.Body, []byte("the active node is")) && r.clients[1-i].Ready(ctx) && r.env.Acked.Load() > before {
 			f.holder = r.pair.Nodes[1-i]
 			f.standby = r.pair.Nodes[i]
 			f.successor = c

@@ -95,7 +95,7 @@ func (g *Authorizer) Allow(a Actor, need Need, channel string) error {
 	}
 	if !g.Enabled() {
 		if need.Privileged() && !a.local {
-			return fmt.Errorf("%w: with no token and no issuer configured this route answers on loopback only", ErrForbidden)
+			return fmt.Errorf("%w: with no token and no issuer configured this route responds on loopback only", ErrForbidden)
 		}
 		return nil
 	}

@@ -40,7 +40,7 @@ func TestAProducerMayUseOnlyTheSourcesOfItsRulesForThatChannel(t *testing.T) {
 			}
 		}
 	}
-	require.False(t, g.Sources(Actor{}, "bills").Contains("/any"), "a stranger has no source")
+	require.False(t, g.Sources(Actor{}, "bills").Contains("/any"), "an unauthenticated caller has no source")
 	require.True(t, running(t, nil, "").Sources(Actor{}, "bills").Contains("/any"), "an open node restricts nobody")
 }
 

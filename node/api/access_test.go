@@ -281,7 +281,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	acted := tr.take()
 	require.Len(t, acted, 3)
 	require.Equal(t, "admin channel.put [orders] success ", acted[0])
-	require.Contains(t, acted[1], `admin channel.put [orders] semantics: "sometimes" is not one of`, "the refusal is recorded")
+	require.Contains(t, acted[1], `admin channel.put [orders] semantics: "sometimes" is not one of`, "the rejection is recorded")
 	require.Equal(t, "admin channel.delete [orders] success ", acted[2])
 	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"f","kind":"file"}]}`, as("admin")).ok(nil)
 	s.call("POST", ordersPath, batch("a", "b"), batchType, as("producer")).ok(nil)
@@ -334,7 +334,7 @@ func TestAnAnonymousRefusalLeavesNoRecord(t *testing.T) {
 	s.call("DELETE", "/v1/cluster/members/n3", "", "RemoteAddr: 192.0.2.7:5").problem(403, "forbidden")
 	require.Empty(t, tr.take())
 	s.call("DELETE", "/v1/cluster/members/n3", "")
-	require.Len(t, tr.take(), 1, "an act from loopback")
+	require.Len(t, tr.take(), 1, "an action from loopback")
 }
 
 func TestWithoutTokensWebPagesCannotWrite(t *testing.T) {

@@ -98,7 +98,7 @@ func TestSlowReadersLockNoReaderOut(t *testing.T) {
 				}
 				start := time.Now()
 				s.get(path).ok(nil)
-				require.GreaterOrEqual(t, time.Since(start), slowTime, "%s: the number of answers in memory is limited", path)
+				require.GreaterOrEqual(t, time.Since(start), slowTime, "%s: the number of responses in memory is limited", path)
 			})
 		}
 	}

@@ -83,7 +83,7 @@ func (a *backend) reject(ctx context.Context, act audit.Act, prob *problem) *pro
 func (a *backend) actProblem(err error) *problem {
 	prob := a.proposeProblem(err)
 	if prob.Committed == "unknown" {
-		prob.Detail = "check the audit trail before you repeat the request: " + err.Error()
+		prob.Detail = "check the audit trail before you retry the request: " + err.Error()
 	}
 	return prob
 }

@@ -78,7 +78,7 @@ func (r route) channelOf(q *http.Request) string {
 func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor access.Actor, err error) {
 	closeUnread(w, q)
 	id := q.Header.Get(requestHeader)
-	a.deps.Logger.Debug("request refused", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)
+	a.deps.Logger.Debug("request rejected", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)
 	switch {
 	case errors.Is(err, access.ErrForbidden):
 		if r.action != "" && actor.Known() {

@@ -95,7 +95,7 @@ func TestOverQuotaIs429WithReasonAndRetryAfter(t *testing.T) {
 		}
 		var got struct{ Accepted int }
 		s.call("POST", ordersPath, batch(name), batchType, as["free"]).ok(&got)
-		require.Equal(t, 1, got.Accepted, "the refused event was not stored")
+		require.Equal(t, 1, got.Accepted, "the rejected event was not stored")
 	}
 }
 

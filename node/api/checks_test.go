@@ -86,7 +86,7 @@ func TestMissingIDsAreDerivedFromTheData(t *testing.T) {
 	require.True(t, first.Events[0].Deduplicated)
 	again := send(`{"at":"09:00","version":1,"order":"o1"}`)
 	require.EqualValues(t, 1, again.Duplicates)
-	require.True(t, again.Events[0].Conflict, "same id, different content: the first wins, and the answer reports the conflict")
+	require.True(t, again.Events[0].Conflict, "same id, different content: the first wins, and the response reports the conflict")
 	require.Equal(t, first.Events[0].ID, again.Events[0].ID)
 	require.EqualValues(t, 1, send(`{"order":"o1","version":2}`).Accepted)
 	require.Equal(t, first.Events[0].ID, send(`{"order":"o1","version":1}`, "Idempotency-Key: mine").Events[0].ID, "the id does not depend on the sender")

@@ -67,7 +67,7 @@ func TestOnlyAProducerLearnsWhoAnswersAndWhoLeads(t *testing.T) {
 		return a.header.Get(apitype.HeaderNode) + " " + a.header.Get(apitype.HeaderLeader)
 	}
 	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, batch("a"), batchType).ok(nil)))
-	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, "[", batchType)), "a refusal")
+	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, "[", batchType)), "a rejection")
 	s.api.deps.Cluster = holder{s.api.deps.Cluster}
 	require.Equal(t, "n1 n1", names(s.call("POST", ordersPath, batch("b"), batchType).ok(nil)))
 

@@ -60,7 +60,7 @@ func within(t *testing.T, what string, d time.Duration, ch <-chan answer) answer
 	case a := <-ch:
 		return a
 	case <-time.After(d):
-		require.Fail(t, "no answer: "+what)
+		require.Fail(t, "no response: "+what)
 		return answer{}
 	}
 }
@@ -97,7 +97,7 @@ func TestDrainAnswersAcceptedRequestsAndRefusesNewOnes(t *testing.T) {
 
 		expired, cancel := context.WithCancel(context.Background())
 		cancel()
-		require.ErrorIs(t, s.api.WaitDrained(expired), context.Canceled, "one accepted request has no answer yet")
+		require.ErrorIs(t, s.api.WaitDrained(expired), context.Canceled, "one accepted request has no response yet")
 		// Its body is fully read, so cutting off bodies must not abort its commit.
 		s.api.CutBodies()
 		close(release)

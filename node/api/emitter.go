@@ -55,7 +55,7 @@ func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (out a
 
 // ownerProblem lets the client try again, because a retry or a test that happens twice does no harm.
 func ownerProblem(detail string) *problem {
-	return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "no answer from the emitter's owner", detail)
+	return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "no response from the emitter's owner", detail)
 }
 
 func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out apitype.EmitterTest, _ *problem) {

@@ -143,7 +143,7 @@ func TestTheDefaultWindowCoversTheSendersRepeats(t *testing.T) {
 			s.call("POST", inboundPath, body, jsonType, "Stripe-Signature: t="+now+",v1="+hexMAC("x", now+"."+body)).ok(&got)
 			require.Equal(t, min(i, 1), got.Duplicates, wait)
 		}
-		require.Contains(t, fmt.Sprint(s.applyStripe("", `,"dedup":{"window":"10m"}`)), "may repeat a webhook for")
+		require.Contains(t, fmt.Sprint(s.applyStripe("", `,"dedup":{"window":"10m"}`)), "a webhook for 72h")
 	})
 }
 

@@ -197,7 +197,7 @@ func TestInboundOpensNothingElse(t *testing.T) {
 	s.call("POST", ordersPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}")).problem(401, "unauthorized")
 
 	for i, room := 0, true; room; i++ {
-		_, room = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("stranger ", i))
+		_, room = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("unauthenticated caller ", i))
 	}
 	s.fromGitHub("x", "{}").problem(429, "overloaded")
 	s.call("POST", ordersPath, "{}", jsonType, "Authorization: Bearer "+tokens["producer"]).ok(nil)

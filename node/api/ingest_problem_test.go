@@ -17,7 +17,7 @@ func TestEveryReasonOfIngestHasAProblem(t *testing.T) {
 	s := newSurface(t)
 	for reason := ingest.Invalid; reason <= ingest.NoResult; reason++ {
 		p := s.api.ingestProblem(&ingest.Error{Reason: reason, Err: errors.New("cause")})
-		require.Equal(t, reason == ingest.Refused, p.Title == "request refused", "reason %d", reason)
+		require.Equal(t, reason == ingest.Refused, p.Title == "request rejected", "reason %d", reason)
 		require.Equal(t, reason == ingest.NoResult, p.Committed == "unknown", "reason %d", reason)
 	}
 	require.Equal(t, 500, s.api.ingestProblem(&ingest.Error{Reason: 255, Err: errors.New("a new reason")}).Status)

@@ -102,7 +102,7 @@ func TestAnswerSaysWhereEachEventIs(t *testing.T) {
 	require.Zero(t, first.Conflicts)
 	require.Len(t, first.Events, 3)
 	require.Equal(t, first.Events[0].Position, *first.Events[2].DuplicateOf, "a duplicate within the request")
-	require.Equal(t, first.Events[0].Position, first.Events[2].Position, "the position of a repeated event is that of the first")
+	require.Equal(t, first.Events[0].Position, first.Events[2].Position, "the position of a duplicate event is that of the first")
 
 	s.call("POST", ordersPath+"?detail=1", batch("c=1", "b=2"), batchType).ok(&second)
 	require.Nil(t, second.Events[0].DuplicateOf)

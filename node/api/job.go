@@ -135,5 +135,5 @@ func (a jobAPI) commit(ctx context.Context, c command.Command) *problem {
 }
 
 func jobConflict(detail string) *problem {
-	return newProblem(http.StatusConflict, apitype.KindConflict, "job refused", detail).notCommitted()
+	return newProblem(http.StatusConflict, apitype.KindConflict, "job rejected", detail).notCommitted()
 }

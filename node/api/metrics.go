@@ -50,7 +50,7 @@ func newMetrics(reg prometheus.Registerer, places *cores.Cores, machine *fsm.Mac
 			Name: "penstock_node_requests_total", Help: "HTTP requests by route and status code.",
 		}, []string{"route", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "penstock_node_request_seconds", Help: "Time to answer an HTTP request, by route.",
+			Name: "penstock_node_request_seconds", Help: "Time to respond to an HTTP request, by route.",
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2.5, 12),
 		}, []string{"route"}),
 	}

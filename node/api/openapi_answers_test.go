@@ -91,5 +91,5 @@ func (a answer) requireDocumented(pattern string) {
 			err = schema.Validate(body)
 		}
 	}
-	require.NoError(a.t, err, "%s answered %d, which docs/reference/openapi.yaml does not allow: %.500s", pattern, a.code, a.body)
+	require.NoError(a.t, err, "%s returned %d, which docs/reference/openapi.yaml does not allow: %.500s", pattern, a.code, a.body)
 }

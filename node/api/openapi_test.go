@@ -36,12 +36,12 @@ type described struct {
 }
 
 type operation struct {
-	ID, Tag, Summary string
-	Statuses         []int             // besides those that follow from the route
-	Headers          []string          // of a success
-	Parameters       map[string]object // these replace the shared ones
-	Request, Answer  map[string]object // by media type; these add to what the route declares
-	Security         []string          // besides the token
+	ID, Tag, Summary  string
+	Statuses          []int             // besides those that follow from the route
+	Headers           []string          // of a success
+	Parameters        map[string]object // these replace the shared ones
+	Request, Response map[string]object // by media type; these add to what the route declares
+	Security          []string          // besides the token
 }
 
 func TestOpenAPIDocumentDescribesEveryRoute(t *testing.T) {
@@ -83,7 +83,7 @@ func TestANodeAndAStandbyServeTheDocumentWithoutAToken(t *testing.T) {
 }
 
 // Go encodes a list that was never filled as null, which the document allows in few places.
-func TestTheAnswersOfANodeWithoutEventsAreInTheDocument(t *testing.T) {
+func TestTheResponsesOfANodeWithoutEventsAreInTheDocument(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		for range 2 {
@@ -100,9 +100,9 @@ func TestTheAnswersOfANodeWithoutEventsAreInTheDocument(t *testing.T) {
 // A map or an interface would produce an empty schema. Clients cannot import a private type.
 func TestEveryJSONBodyHasASchemaFromAPIType(t *testing.T) {
 	for _, r := range newSurface(t).api.table() {
-		require.NotZero(t, r.handle.answer, "%s declares no answer", r.pattern)
+		require.NotZero(t, r.handle.answer, "%s declares no response", r.pattern)
 		require.Equal(t, r.body != 0, !reflect.ValueOf(r.handle.request).IsZero(), "%s: a body needs both a limit and a type", r.pattern)
-		require.NotContains(t, r.handle.answer.media, "application/json", "%s: a JSON answer needs a type", r.pattern)
+		require.NotContains(t, r.handle.answer.media, "application/json", "%s: a JSON response needs a type", r.pattern)
 		for _, declared := range []reflect.Type{r.handle.request.json, r.handle.answer.json} {
 			if declared == nil || declared == reflect.TypeFor[spec.Channel]() {
 				continue
@@ -143,7 +143,7 @@ func (d described) operation(t *testing.T, types *schemas, r route) object {
 		responses[strconv.Itoa(status)] = ref("responses", problemName(status))
 		if status < 300 {
 			responses[strconv.Itoa(status)] = object{
-				"description": d.Statuses[status], "headers": headers, "content": types.content(r.handle.answer, op.Answer, false),
+				"description": d.Statuses[status], "headers": headers, "content": types.content(r.handle.answer, op.Response, false),
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *ca
 		key.channel = c.channel
 	}
 	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != reasonChallenge {
-		a.deps.Logger.Info("events refused; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
+		a.deps.Logger.Info("events rejected; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
 			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader),
 			"path", fmt.Sprintf("%.128s", q.URL.EscapedPath())) // it has the name of an unknown channel
 	}

@@ -109,7 +109,7 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	s.OnCall = func(string, []byte) ([]byte, error) {
-		t.Error("the act was dispatched without a committed intent")
+		t.Error("the action was dispatched without a committed intent")
 		return nil, errors.New("x")
 	}
 	s.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
@@ -161,7 +161,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	s.OnCall = func(string, []byte) ([]byte, error) {
-		t.Fatal("the act must not be dispatched")
+		t.Fatal("the action must not be dispatched")
 		return nil, nil
 	}
 	for _, other := range []string{strings.ToUpper(ids[0]), ids[0] + "ab", ids[0] + ids[0], ids[0][:30], "x" + ids[0][1:]} {
@@ -172,7 +172,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 		}
 	}
 	n, _ := s.Machine.OpenIntents()
-	require.Zero(t, n, "each act has its outcome")
+	require.Zero(t, n, "each action has its outcome")
 }
 
 // The outcome is reported as unknown only if it really is unknown (P7).

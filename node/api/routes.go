@@ -267,7 +267,7 @@ func (a *API) logAnswer(q *http.Request, route string, status int, took time.Dur
 	if !a.deps.Logger.Enabled(q.Context(), level) {
 		return
 	}
-	a.deps.Logger.Log(q.Context(), level, "answered", "route", route, "status", status, "took", took.Round(time.Microsecond).String(),
+	a.deps.Logger.Log(q.Context(), level, "responded", "route", route, "status", status, "took", took.Round(time.Microsecond).String(),
 		"request", q.Header.Get(requestHeader), "remote", q.RemoteAddr)
 }
 

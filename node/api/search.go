@@ -62,7 +62,7 @@ func searchQueryOf(v url.Values, now time.Time) (q search.Query, err error) {
 		return q, fmt.Errorf("limit %.64q: want 1 to %d", v.Get("limit"), maxSearchEvents)
 	}
 	if q.After, err = strconv.ParseUint(cmp.Or(v.Get("after"), "0"), 10, 64); err != nil {
-		return q, fmt.Errorf("after %.64q: want the to_index of an earlier answer", v.Get("after"))
+		return q, fmt.Errorf("after %.64q: want the to_index of an earlier response", v.Get("after"))
 	}
 	if text := v.Get("before"); text != "" {
 		if q.Before, err = event.ParsePosition(text); err != nil || q.Before.IsZero() {

@@ -51,7 +51,7 @@ func (a *backend) paged(h handler) handler {
 
 func noPageSlot() *problem {
 	return newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded",
-		"too many answers are waiting for their clients to read them").notCommitted()
+		"too many responses are waiting for their clients to read them").notCommitted()
 }
 
 // slowReaderGuard aborts an answer if the client reads slowly while needed reports true.

@@ -71,7 +71,7 @@ func TestTheElementsOfAWebhookHaveItsIDAndTheirNumber(t *testing.T) {
 	require.Equal(t, []int{0, 2, 0}, send("a", twoAlerts))
 	require.Equal(t, []int{0, 0, 0}, send("b", `{"alerts":[]}`))
 	require.Equal(t, []string{"a/0 firing", "a/1 resolved"}, s.stored(func(e event.Event) string { return e.ID + " " + e.Type }))
-	require.Equal(t, 1, send("c", `{"alerts":7}`)[2], "a signed webhook is never refused for its content")
+	require.Equal(t, 1, send("c", `{"alerts":7}`)[2], "a signed webhook is never rejected for its content")
 	require.Equal(t, []int{0, 1, 0}, send("c", `{"alerts":7}`))
 }
 

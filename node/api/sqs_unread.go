@@ -42,7 +42,7 @@ func (c *sqsCall) hold(bytes int64) {
 
 func (c *sqsCall) roomForAnswer() error {
 	if limit := c.deps.Ingest.Config().InFlightBytes; !c.unread.admits(c.actor.Name, limit) {
-		return sqs.Throttled.Errorf("the answers that %s has not read yet use its share of limits.in_flight_bytes (%d)", c.actor.Name, limit)
+		return sqs.Throttled.Errorf("the responses that %s has not read yet use its quota of limits.in_flight_bytes (%d)", c.actor.Name, limit)
 	}
 	return nil
 }

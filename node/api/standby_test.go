@@ -28,7 +28,7 @@ func TestAStandbyMarksItsAnswersAndNeverCallsItselfTheHolder(t *testing.T) {
 	s.SetHolder("a", "a:7070", false)
 	require.Equal(t, "b", ask("/readyz").Standby)
 	require.Equal(t, "b", ask("/v1/status").Standby)
-	require.Contains(t, ask("/readyz").Detail, "the holder is a at a:7070")
+	require.Contains(t, ask("/readyz").Detail, "the active node is a at a:7070")
 	s.SetHolder("b", "b:7070", true)
 	require.Contains(t, ask("/readyz").Detail, "its own earlier process")
 }

@@ -209,7 +209,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 
 // errDeleted ends a tail even if a new channel has the same name. Continuing would skip that channel's first
 // events.
-var errDeleted = errors.New("the channel was deleted during the request; repeat the request to read a new channel with the same name")
+var errDeleted = errors.New("the channel was deleted during the request; retry the request to read a new channel with the same name")
 
 type inputEndKey struct{}
 

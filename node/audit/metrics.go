@@ -15,7 +15,7 @@ type metrics struct {
 }
 
 var (
-	openDesc   = prometheus.NewDesc("penstock_audit_open_intents", "Operators' acts without a recorded result.", nil, nil)
+	openDesc   = prometheus.NewDesc("penstock_audit_open_intents", "Operators' actions without a recorded result.", nil, nil)
 	oldestDesc = prometheus.NewDesc("penstock_audit_oldest_open_seconds", "Age of the oldest audited action without a recorded result; 0 if there is none.", nil, nil)
 )
 

@@ -92,7 +92,7 @@ func byAdmin(r *fsm.AuditRecord) bool { return r.Result != fsm.AuditRejected && 
 func provoked(r *fsm.AuditRecord) string {
 	switch {
 	case r.Result == fsm.AuditRejected:
-		return "refusals"
+		return "rejections"
 	case r.Action == ActionDrop:
 		return ActionDrop
 	}
@@ -116,9 +116,9 @@ func (q *quota) reserve(next *fsm.AuditRecord) error {
 	switch own := acts.own; {
 	case byAdmin(next) && admin.fits(adminReserve, next):
 	case own.open >= maxUnfinished:
-		return fmt.Errorf("%w: %s has %d unfinished acts", ErrQuota, next.Actor, own.open)
+		return fmt.Errorf("%w: %s has %d unfinished actions", ErrQuota, next.Actor, own.open)
 	case !acts.fits(common, next), provoked(next) != "" && (own.records >= common.records/4 || own.bytes >= common.bytes/4):
-		return fmt.Errorf("%w: the account of %s has its share of the audit trail, %d records of %d bytes within limits.audit_window (%s); "+
+		return fmt.Errorf("%w: the account of %s has reached its quota of the audit trail, %d records of %d bytes within limits.audit_window (%s); "+
 			"wait, ask another operator, or lower that window", ErrQuota, cmp.Or(provoked(next), next.Actor), own.records, own.bytes, window)
 	}
 	q.pending[next.ID] = next

@@ -51,7 +51,7 @@ func TestNoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
 	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "dlq.replay", Reason: "evil deed"}, succeed))
 	require.Greater(t, flood(t, largeAct("eve"), n1, n2), 60)
 	last := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0]
-	require.Equal(t, fsm.AuditRejected, last.Result, "the refusal is on record")
+	require.Equal(t, fsm.AuditRejected, last.Result, "the rejection is on record")
 	require.Zero(t, flood(t, largeAct("eve"), newTrail(b)), "a restart does not reset the quota")
 	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "cluster.remove"}, succeed), "the admins' reserve")
 	require.Positive(t, flood(t, largeAct("ada"), n1), "another actor")

@@ -28,7 +28,7 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 	require.Less(t, records, 10_000/3/2, "of a month, on each of three nodes")
 	require.Greater(t, counted, 11*(hours-48)*60*6, "the records say how many there were")
 	leaves, _ := r.record("operator", "1", now)
-	require.True(t, leaves, "another actor's refusals are still recorded")
+	require.True(t, leaves, "another actor's rejections are still recorded")
 	leaves, without := r.record("viewer", "1", now.Add(25*time.Hour))
 	require.True(t, leaves, "the count resets after a quiet day")
 	require.Zero(t, without)

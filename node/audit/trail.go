@@ -75,7 +75,7 @@ func (t *Trail) Do(ctx context.Context, act Act, do func(intent [16]byte) (resul
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoIntent, err)
 	}
-	result, detail := fsm.AuditUnknown, "the act did not return" // recorded if do panics
+	result, detail := fsm.AuditUnknown, "the action did not return" // recorded if do panics
 	defer func() { t.commitOutcome(ctx, id, result, detail) }()
 	result, detail = do(id)
 	return nil
@@ -85,7 +85,7 @@ func (t *Trail) Do(ctx context.Context, act Act, do func(intent [16]byte) (resul
 func (t *Trail) Reject(ctx context.Context, act Act, why string) {
 	record, skipped := t.refusals.record(act.Actor, act.Action, time.Now())
 	if !record {
-		t.log.Debug("repeated refusal gets no audit record", "action", act.Action, "actor", act.Actor, "why", why)
+		t.log.Debug("duplicate rejection gets no audit record", "action", act.Action, "actor", act.Actor, "why", why)
 		return
 	}
 	if skipped > 0 {
@@ -102,7 +102,7 @@ func (t *Trail) Reject(ctx context.Context, act Act, why string) {
 	defer cancel()
 	id, err := t.commitIntent(ctx, act, fsm.AuditRejected)
 	if err != nil {
-		t.log.Warn("cannot record a refused act", "action", act.Action, "actor", act.Actor, "why", why, "error", err)
+		t.log.Warn("cannot record a rejected action", "action", act.Action, "actor", act.Actor, "why", why, "error", err)
 		return
 	}
 	t.commitOutcome(ctx, id, fsm.AuditRejected, why)
@@ -138,10 +138,10 @@ func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]b
 		if res.Status == command.TooMany {
 			reason = cluster.ReasonOverloaded
 		}
-		err := fmt.Errorf("audit intent refused: %s: %s", res.Status, res.Message)
+		err := fmt.Errorf("audit intent rejected: %s: %s", res.Status, res.Message)
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: reason, Err: err}
 	}
-	t.log.Info("act started", "action", act.Action, "actor", act.Actor, "intent", hex.EncodeToString(id[:]),
+	t.log.Info("action started", "action", act.Action, "actor", act.Actor, "intent", hex.EncodeToString(id[:]),
 		"request", act.RequestID, "ids", act.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(act.Changes, "; ")))
 	return id, nil
 }
@@ -156,13 +156,13 @@ func (t *Trail) commitOutcome(ctx context.Context, id [16]byte, result, detail s
 			if res.Status != command.OK {
 				log = log.With("not_recorded", res.Status)
 			}
-			log.Info("act ended", "detail", detail)
+			log.Info("action ended", "detail", detail)
 			return
 		}
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
-			log.Error("cannot commit the outcome of an act; the audit trail will show it as unknown", "error", err)
+			log.Error("cannot commit the outcome of an action; the audit trail will show it as unknown", "error", err)
 			return
 		}
 	}

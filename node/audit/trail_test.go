@@ -61,8 +61,8 @@ func TestChangesAreKeptWholeOrRefused(t *testing.T) {
 func TestNoActStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
 	lost := &cluster.ProposeError{Outcome: cluster.Unknown}
 	for name, prepare := range map[string]func(*testbed.Bed){
-		"the answer is lost": func(b *testbed.Bed) { b.AfterPropose = func([]byte) error { return lost } },
-		"other nodes took the last room": func(b *testbed.Bed) {
+		"the response is lost": func(b *testbed.Bed) { b.AfterPropose = func([]byte) error { return lost } },
+		"other nodes took the last capacity": func(b *testbed.Bed) {
 			b.BeforePropose = func(context.Context, []byte) error {
 				for i := range fsm.MaxOpenIntents {
 					b.Commit(command.AuditIntent{ID: [16]byte{1, byte(i), byte(i >> 8)}, Actor: "a", Action: "b"})
@@ -74,7 +74,7 @@ func TestNoActStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
 		b := testbed.New(t)
 		prepare(b)
 		require.ErrorIs(t, newTrail(b).Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, func([16]byte) (string, string) {
-			t.Error("the act has started")
+			t.Error("the action has started")
 			return fsm.AuditSuccess, ""
 		}), ErrNoIntent, name)
 	}
@@ -174,5 +174,5 @@ func TestRefusalsOfOneKindHideNoneOfAnother(t *testing.T) {
 	}
 	require.InDelta(t, 100, count, 5, "all kinds share one rate")
 	now = now.Add(refusalsApartMax)
-	require.True(t, recorded("new", "a"), "quiet kinds make room")
+	require.True(t, recorded("new", "a"), "quiet kinds free their entries")
 }

@@ -52,7 +52,7 @@ func (k *checker) auth() {
 		k.bad("auth.issuer", a.Issuer, err.Error())
 	}
 	if a.Audience == "" {
-		k.bad("auth.audience", "", "must be set with auth.issuer, so that tokens for other services are refused")
+		k.bad("auth.audience", "", "must be set with auth.issuer, so that tokens for other services are rejected")
 	}
 	if err := oidc.CheckAlgorithms(a.Algorithms); err != nil {
 		k.bad("auth.algorithms", "", err.Error())

@@ -105,7 +105,7 @@ type DeadLetter struct {
 	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"maximum total size; 0 is 20% of the disk, at most 5GiB"`
 	MaxOpen   int           `yaml:"max_open" doc:"maximum number of open dead letters in the cluster; each takes up to 1KiB of memory on every node"`
 	MaxAge    spec.Duration `yaml:"max_age" doc:"maximum age of a file; 0s means no limit"`
-	Overflow  string        `yaml:"overflow" doc:"when a channel has its share of the volume, the log or max_open: block (lose nothing) | drop_oldest"`
+	Overflow  string        `yaml:"overflow" doc:"when a channel has reached its quota of the volume, the log or max_open: block (lose nothing) | drop_oldest"`
 	Scan      spec.Duration `yaml:"scan" doc:"interval between scheduled replays"`
 }
 
@@ -123,7 +123,7 @@ type Limits struct {
 	Idle                  spec.Duration `yaml:"idle" doc:"idle connections are closed after this long"`
 	Connections           int           `yaml:"connections" reload:"true" doc:"maximum number of open connections"`
 	ConnectionsPerAddress int           `yaml:"connections_per_address" reload:"true" doc:"maximum connections from one address; raise it behind a proxy"`
-	AuditWindow           spec.Duration `yaml:"audit_window" doc:"audit records stay at least this long; acts that would displace them get 429" reload:"true"`
+	AuditWindow           spec.Duration `yaml:"audit_window" doc:"audit records stay at least this long; actions that would displace them get 429" reload:"true"`
 }
 
 // Log configures logging to stderr.

@@ -19,7 +19,7 @@ type S3 struct {
 }
 
 // holderID is the name of the only member with wal.storage: s3. It passes from process to process with the log.
-const holderID = "holder"
+const holderID = "active"
 
 // MemberID is the name under which this node votes and owns emitters.
 func (c *Config) MemberID() string {
@@ -53,7 +53,7 @@ func (k *checker) s3() {
 		k.endpoint("wal.s3.endpoint", s.Endpoint)
 	}
 	if len(k.Cluster.Seeds)+len(k.Cluster.GossipKeys) > 0 {
-		k.bad("wal.storage", StorageS3, "remove cluster.seeds and cluster.gossip_keys, because holder and standby talk only to the bucket")
+		k.bad("wal.storage", StorageS3, "remove cluster.seeds and cluster.gossip_keys, because the active node and the standby talk only to the bucket")
 	}
 }
 

@@ -194,7 +194,7 @@ func (e editor) title() string {
 	case e.Preview == nil:
 		return "The spec has " + words.Count(len(e.Mistakes), "mistake")
 	case e.Preview.Rejected != "":
-		return "The cluster would refuse this change"
+		return "The cluster would reject this change"
 	case !e.Preview.Changed:
 		return "This changes nothing"
 	case e.Name == "":

@@ -98,8 +98,8 @@ func (v *visit) emitter() error {
 
 var stateInWords = map[string]string{
 	apitype.EmitterOK: "is working", apitype.EmitterFailing: "fails some events", apitype.EmitterSlowed: "is slowed by its destination",
-	apitype.EmitterParked: "has parked keys", apitype.EmitterDown: "is down", apitype.EmitterHeld: "is held",
-	apitype.EmitterPaused: "is paused", apitype.EmitterUnknown: "is starting, or its owner does not answer",
+	apitype.EmitterParked: "has parked keys", apitype.EmitterDown: "is down", apitype.EmitterHeld: "is blocked",
+	apitype.EmitterPaused: "is paused", apitype.EmitterUnknown: "is starting, or its owner does not respond",
 }
 
 func pauseVerb(paused bool) string {
@@ -180,7 +180,7 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 	if !result.OK {
 		n.Title, n.Tone = "The test has failed", "dead"
 	} else if result.EventID != "" {
-		n.Text += " The destination may still refuse other types than that of the test."
+		n.Text += " The destination may still reject other types than that of the test."
 	}
 	return n, err
 }

@@ -179,7 +179,7 @@ func (v *visit) endSSO() error {
 	}
 	v.forget(ssoCookie)
 	if reason := v.Param("error"); reason != "" {
-		return v.showLogin(http.StatusForbidden, loginView{Problem: "The issuer has refused the login: " + words.Quote(reason, 80) + "."})
+		return v.showLogin(http.StatusForbidden, loginView{Problem: "The issuer has rejected the login: " + words.Quote(reason, 80) + "."})
 	}
 	token, err := v.askIssuer(func(i Issuer) (string, error) { return i.End(v.ctx, v.Param("code"), attempt.State, attempt.Verifier) })
 	if err != nil {

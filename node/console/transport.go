@@ -61,7 +61,7 @@ func (a *pipedAnswer) serve(api http.Handler, r *http.Request) {
 	defer func() {
 		if p := recover(); p != nil {
 			a.WriteHeader(http.StatusInternalServerError)
-			a.body.CloseWithError(fmt.Errorf("the node has cut off its answer: %v", p))
+			a.body.CloseWithError(fmt.Errorf("the node has cut off its response: %v", p))
 		}
 	}()
 	api.ServeHTTP(a, r)

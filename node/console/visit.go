@@ -193,7 +193,7 @@ func explain(p *client.Problem, unknown bool) (title, advice string) {
 	case p.Status == http.StatusTooManyRequests || p.Status >= 500:
 		return "The node cannot do this now", "Try again in a moment. The overview says if something is wrong."
 	}
-	return "The node has refused this", "Nothing has changed. Go back to correct it."
+	return "The node has rejected this", "Nothing has changed. Go back to correct it."
 }
 
 // notice is the result of an action. The next page shows it once.

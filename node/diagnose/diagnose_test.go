@@ -187,7 +187,7 @@ func TestANodeThatHangsIsNamedWithinASecond(t *testing.T) {
 		began := time.Now()
 		s := c.status(t, true)
 		require.Equal(t, answerWithin, time.Since(began))
-		require.Equal(t, "n2 does not answer", s.Headline)
+		require.Equal(t, "n2 does not respond", s.Headline)
 		require.Equal(t, "2 of 3 nodes are ready, and every ledger balances.", s.Summary)
 		require.Equal(t, apitype.EmitterUnknown, s.Emitters[0].State)
 	})
@@ -224,7 +224,7 @@ func TestAnOldBacklogAloneDoesNotMakeAnEmitterHeld(t *testing.T) {
 		{"it does nothing", &emit.Status{RunsFor: time.Hour}, apitype.EmitterHeld},
 		{"it waits between probes", &emit.Status{RunsFor: time.Hour, Down: true, LastFailure: failed(0)}, apitype.EmitterDown},
 		{"a 503 has a Retry-After", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(503)}, apitype.EmitterDown},
-		{"every answer is a 429", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(429)}, apitype.EmitterSlowed},
+		{"every response is a 429", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(429)}, apitype.EmitterSlowed},
 	} {
 		withThree(t, emit.Status{}, func(t *testing.T, cluster *three) {
 			if r := cluster.reports["n2"]; c.status == nil {

@@ -132,7 +132,7 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 	case e.Ledger.Paused:
 		return apitype.EmitterPaused, "an operator has paused it", since
 	case owner != "" && v.reports[owner] == nil:
-		return apitype.EmitterUnknown, "its owner " + owner + " does not answer", since
+		return apitype.EmitterUnknown, "its owner " + owner + " does not respond", since
 	case s.Blocked != "":
 		return apitype.EmitterHeld, s.Blocked, since
 	case owner == "" && v.waited(e) > startsWithin:

@@ -27,7 +27,7 @@ var (
 	nodeSilent     = kind{"node-silent", []string{"NodeDown", "QuorumAtRisk"}}
 	nodeNotReady   = kind{"node-not-ready", []string{"DiskSpaceLow", "MemberBeingReplaced"}}
 	noSpareVoter   = kind{"no-spare-voter", []string{"QuorumAtRisk"}}
-	emitterHeld    = kind{"emitter-held", []string{"EmitterHeld", "EmitterStuck"}}
+	emitterHeld    = kind{"emitter-blocked", []string{"EmitterBlocked", "EmitterStuck"}}
 	emitterDown    = kind{"destination-down", []string{"BreakerOpen", "AuthFailing"}}
 	keysParked     = kind{"keys-parked", []string{"KeyStuck"}}
 	sourceFailing  = kind{"source-failing", []string{"SourceDown"}}
@@ -149,17 +149,17 @@ func nodeFinding(n apitype.Node, spare int) apitype.Finding {
 	f := apitype.Finding{Node: n.ID, Cause: capital(n.Reason, n.ID), Command: "penstock cluster members"}
 	if n.State == apitype.NodeNotReady {
 		f.Title = n.ID + " is not ready"
-		f.Consequence = "It may refuse new events."
+		f.Consequence = "It may reject new events."
 		f.Remedy = "If that does not end by itself, remove the cause."
 		return nodeNotReady.of(apitype.Warning, f)
 	}
 	if n.Reason == runsSilently {
-		f.Title = n.ID + " does not answer"
+		f.Title = n.ID + " does not respond"
 		f.Consequence = "The state of its emitters is not known."
 		f.Remedy = "Ask again. During an upgrade, finish that."
 		return nodeSilent.of(apitype.Warning, f)
 	}
-	f.Title, f.Remedy = n.ID+" does not answer", "Start the node, or see its log. If it is gone for good, remove it."
+	f.Title, f.Remedy = n.ID+" does not respond", "Start the node, or see its log. If it is gone for good, remove it."
 	switch {
 	case !n.Voter || spare > 0:
 		f.Consequence = "The other nodes go on without it."

@@ -58,7 +58,7 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	case e.State == apitype.EmitterHeld:
 		k = emitterHeld
 		critical = true
-		f.Title = e.String() + " is held"
+		f.Title = e.String() + " is blocked"
 		f.Cause = capital(e.Detail, e.Name)
 		f.Node = v.nameOf(e.Ledger.Owner)
 		f.Remedy = "Remove the cause. The emitter then goes on by itself."
@@ -70,19 +70,19 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		if !e.Since.IsZero() {
 			f.Title = e.String() + " has been down for " + words.Duration(v.now.Sub(e.Since))
 		}
-		f.Remedy, f.Command = "Mend the destination."+v.next(e, "probe")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
+		f.Remedy, f.Command = "Fix the destination."+v.next(e, "probe")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
 	case e.State == apitype.EmitterFailing && e.loses():
 		k = emitterFailing
 		critical = true
 		f.Title = e.String() + " loses events"
 		f.Cause = lastFailure(e)
-		f.Remedy = "Mend the destination."
+		f.Remedy = "Fix the destination."
 	case e.State == apitype.EmitterFailing && e.Retrying > 0 && (auth || v.waited(e) > failsFor || !e.Since.IsZero() && e.Retrying >= 8):
 		k = emitterFailing
 		critical = auth
 		f.Title = e.String() + " fails some or all of its events"
 		f.Cause = lastFailure(e)
-		f.Remedy, f.Command = "Mend the destination."+v.next(e, "attempt")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
+		f.Remedy, f.Command = "Fix the destination."+v.next(e, "attempt")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
 	case e.State == apitype.EmitterSlowed && v.waited(e) > failsFor:
 		k = emitterFailing
 		f.Title = e.String() + " is slowed by its destination"
@@ -140,7 +140,7 @@ func (v *view) waiting(e *emitter) string {
 	if !grows || e.State == apitype.EmitterFailing || e.State == apitype.EmitterSlowed || e.State == apitype.EmitterOK {
 		return text + "." // some events still leave, so the forecast would be too short
 	}
-	return text + ". At this rate there is room for " + words.Seconds(left) + "."
+	return text + ". At this rate there is capacity for " + words.Seconds(left) + "."
 }
 
 // secondsLeft returns how long an outage may last until the backlog or the log is full, whichever comes first.
@@ -209,7 +209,7 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	f := apitype.Finding{
 		Title: e.String() + " has " + words.Count(e.ParkedKeys, "parked key"), Cause: c.text,
 		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
-		Remedy:      "Mend the destination and retry the emitter, or discard the parked events.", Command: "penstock emitter retry " + e.String(),
+		Remedy:      "Fix the destination and retry the emitter, or discard the parked events.", Command: "penstock emitter retry " + e.String(),
 	}
 	if c.subject != "" {
 		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
@@ -223,11 +223,11 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 	f := apitype.Finding{
 		Title: e.String() + " has " + words.Count(n, "dead letter"), Cause: c.text, Since: c.first,
 		Consequence: words.Count(n, "event") + verb(n, " is", " are") + " kept, but not delivered.",
-		Remedy:      "Mend the cause and replay them, or discard them.", Command: "penstock dlq replay" + selector(e) + " --wait",
+		Remedy:      "Fix the cause and replay them, or discard them.", Command: "penstock dlq replay" + selector(e) + " --wait",
 	}
 	switch {
 	case goesOn && c.refused:
-		f.Title = e.String() + " refuses " + cmp.Or(c.subject, "events")
+		f.Title = e.String() + " rejects " + cmp.Or(c.subject, "events")
 		f.Consequence = words.Count(n, "event") + verb(n, " is a dead letter", " are dead letters") + " so far."
 	case c.subject != "":
 		f.Title += " of " + c.subject
@@ -240,7 +240,7 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	f := apitype.Finding{
 		Title: e.String() + " has " + words.Count(n, "poison event"), Cause: c.text, Since: c.first,
 		Consequence: "Poison is kept, but never tried again by itself.",
-		Remedy:      "Mend the producer or the spec. Then replay the events with force, or discard them.", Command: "penstock dlq" + selector(e),
+		Remedy:      "Fix the producer or the spec. Then replay the events with force, or discard them.", Command: "penstock dlq" + selector(e),
 	}
 	if c.subject != "" {
 		f.Title += " of " + c.subject

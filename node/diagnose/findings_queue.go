@@ -19,7 +19,7 @@ func (v *view) queueFindings(e *emitter) (all []apitype.Finding) {
 	if q.ReadyFor > unreceivedFor && !e.Ledger.Paused {
 		f := apitype.Finding{
 			Title: "Events wait for the workers of " + e.String(), Cause: "No worker has received an event lately",
-			Consequence: v.waiting(e) + " At the backlog's limit, the channel refuses new events.",
+			Consequence: v.waiting(e) + " At the backlog's limit, the channel rejects new events.",
 			Remedy:      "Start workers for the queue " + e.Destination + ", or more of them.", Command: "penstock emitter show " + e.String(),
 		}
 		if v.now.Sub(q.LastReceive) < recently {
@@ -30,8 +30,8 @@ func (v *view) queueFindings(e *emitter) (all []apitype.Finding) {
 	if q.Often > 0 {
 		all = append(all, oftenReceived.of(apitype.Warning, apitype.Finding{
 			Title: e.String() + " has " + words.Count(q.Often, "event") + " with 100 receives or more",
-			Cause: "The workers fail, or take longer than the lease", Consequence: "The workers repeat this work again and again.",
-			Remedy:  "Mend the workers, lengthen the lease, or limit the receives with a redrive policy or retry.max_attempts.",
+			Cause: "The workers fail, or take longer than the lease", Consequence: "The workers retry this work again and again.",
+			Remedy:  "Fix the workers, lengthen the lease, or limit the receives with a redrive policy or retry.max_attempts.",
 			Command: "penstock explain " + v.deps.Machine.MessageID(q.Example),
 		}))
 	}

@@ -30,7 +30,7 @@ var lastingReasons = map[string]string{
 	"conflict":               "with an offset that Penstock cannot store",
 	"no-such-channel":        "with a wrong name in the path",
 	"signature":              "with a wrong signature",
-	"inbound":                "from a sender of webhooks, who may not repeat them",
+	"inbound":                "from a sender of webhooks, who might not retry them",
 }
 
 // refusedCounts holds the requests that were refused within refusedWindow, by channel and then by reason.
@@ -81,17 +81,17 @@ func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
 		total += reasons[reason]
 	}
 	f := apitype.Finding{
-		Title:       "Penstock has refused " + words.Count(total, "request") + " for unknown channels",
+		Title:       "Penstock has rejected " + words.Count(total, "request") + " for unknown channels",
 		Cause:       "In the last " + words.Duration(refusedWindow) + ": " + strings.Join(causes, "; "),
 		Consequence: "Their events were not stored.",
-		Remedy:      `Correct the sender or the channel. The nodes log the sender's address with the words "events refused".`,
+		Remedy:      `Correct the sender or the channel. The nodes log the sender's address with the words "events rejected".`,
 	}
 	if reasons["inbound"] > 0 {
 		f.Consequence += " Only a webhook that got 504 may have been stored."
 	}
 	if spec.ValidName(channel) {
 		f.Channel = channel
-		f.Title = channel + " has refused " + words.Count(total, "request")
+		f.Title = channel + " has rejected " + words.Count(total, "request")
 	}
 	return requestsRejected.of(apitype.Warning, f)
 }

@@ -35,9 +35,9 @@ func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 		c.reports["n3"].Rejected = refusedCounts{"orders": {"bad-event": 1, "unauthorized": 1200}, "(unknown)": {"no-such-channel": 1}}
 		found := after(readEvery)
 		require.Len(t, found, 2)
-		require.Equal(t, []string{"Penstock has refused 1 request for unknown channels", ""}, []string{found[0].Title, found[0].Channel})
+		require.Equal(t, []string{"Penstock has rejected 1 request for unknown channels", ""}, []string{found[0].Title, found[0].Channel})
 		require.Equal(t, []string{
-			"orders has refused 1,203 requests", "orders", apitype.Warning,
+			"orders has rejected 1,203 requests", "orders", apitype.Warning,
 			"In the last 15 minutes: 3 with an invalid event (bad-event); 1,200 with an invalid token (unauthorized).",
 		}, []string{found[1].Title, found[1].Channel, found[1].Severity, found[1].Cause})
 

@@ -172,7 +172,7 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 		}
 	}
 	if r.RetryAfter > 0 {
-		d.Next += fmt.Sprintf("; the last answer had a Retry-After of %s", time.Duration(r.RetryAfter).Round(time.Second))
+		d.Next += fmt.Sprintf("; the last response had a Retry-After of %s", time.Duration(r.RetryAfter).Round(time.Second))
 	}
 }
 

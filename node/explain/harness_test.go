@@ -33,7 +33,7 @@ func newBed(t *testing.T) *bed {
 type silentOwners struct{}
 
 func (silentOwners) Inspect(context.Context, string, delivery.EmitterRef, uint64, uint64) (emit.Waiting, error) {
-	return emit.Waiting{}, errors.New("no answer")
+	return emit.Waiting{}, errors.New("no response")
 }
 
 func (silentOwners) Attempts(context.Context, fsm.DeadLetter) []deadletter.Attempt { return nil }

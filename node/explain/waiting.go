@@ -76,7 +76,7 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	}
 	switch {
 	case w.Blocked != "":
-		d.Next += "; but the emitter is held, because it cannot write dead letters: " + w.Blocked
+		d.Next += "; but the emitter is blocked, because it cannot write dead letters: " + w.Blocked
 	case w.OutOfCapacity:
 		d.Next += "; too many failing events wait, so the emitter reads no later ones"
 	case w.BreakerOpen:
@@ -85,7 +85,7 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 			d.Next += "; the emitter's last failure: " + w.LastFailure
 		}
 	case w.Pace > 0:
-		d.Next += fmt.Sprintf("; 429 answers have slowed the emitter to %.0f requests a second", w.Pace)
+		d.Next += fmt.Sprintf("; 429 responses have slowed the emitter to %.0f requests a second", w.Pace)
 	}
 }
 

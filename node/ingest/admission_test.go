@@ -75,7 +75,7 @@ func TestABodyGrowsOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {
 
 		r.Leave()
 		r, _ = a.Enter("own")
-		require.True(t, r.Resize(c.most), "a request that has left takes no room: %+v", c)
+		require.True(t, r.Resize(c.most), "a request that has left takes no capacity: %+v", c)
 		a.resize(100, 1)
 		require.True(t, r.Resize(c.most) && r.Resize(c.most-1), "a lower limit lets a body stay and shrink")
 	}

@@ -66,7 +66,7 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 	if retention.LetterUse(own, all, s.deps.MaxOpen).Fits(min(int64(letters), s.deps.MaxOpen/16)) {
 		return nil
 	}
-	err := fmt.Errorf("the request has %d invalid events, but channel %s has its share of the open dead letters, %d of %d; "+
+	err := fmt.Errorf("the request has %d invalid events, but channel %s has reached its quota of the open dead letters, %d of %d; "+
 		"send valid events, replay or discard its dead letters, or raise dead_letter.max_open", events, ch.Name, own.Letters, s.deps.MaxOpen)
 	return &Error{ShareFull, &PoisonError{err, slices.Index(poison, true)}}
 }
@@ -77,5 +77,5 @@ func dedupFull(ch fsm.ChannelInfo) error {
 	if most := ch.Spec.Dedup.MaxKeys; most > 0 && ch.DedupKeys >= uint64(most)/10*9 {
 		return refuse(DedupFull, "%s, and its dedup window has reached dedup.max_keys", policy)
 	}
-	return refuse(DedupFull, "%s, and its dedup window has used up its share of the cluster's bound (penstock cluster dedup-bound)", policy)
+	return refuse(DedupFull, "%s, and its dedup window has used up its quota of the cluster's bound (penstock cluster dedup-bound)", policy)
 }

@@ -32,7 +32,7 @@ func (c *eventCounters) countRejected(events int) { c.rejected.Add(float64(event
 
 func registerMetrics(reg prometheus.Registerer, producers *Admission) eventCounters {
 	events := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_node_ingest_events_total", Help: "Events of answered ingest requests, by result.",
+		Name: "penstock_node_ingest_events_total", Help: "Events of completed ingest requests, by result.",
 	}, []string{"result"})
 	reg.MustRegister(events,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNoRoom means that running requests use all of limits.in_flight_bytes, or all of the caller's share.
-var ErrNoRoom = errors.New("no room for the body")
+var ErrNoRoom = errors.New("no capacity for the body")
 
 // Reservation is the memory counted for one body. It grows as bytes arrive and ignores Content-Length, so a slow
 // sender cannot block memory that it does not use. It belongs to one goroutine.

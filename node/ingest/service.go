@@ -99,7 +99,7 @@ func (s *Service) Limits() event.Limits { return s.cfg.Load().Limits }
 // NoRoomError returns an error with the reason NoRoom, which names the limits. An entrance shows it for ErrNoRoom.
 func (s *Service) NoRoomError() error {
 	cfg := s.cfg.Load()
-	return refuse(NoRoom, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its share",
+	return refuse(NoRoom, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its quota",
 		cfg.InFlight, cfg.InFlightBytes)
 }
 

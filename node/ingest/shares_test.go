@@ -77,7 +77,7 @@ func TestRequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {
 		}
 		s.deps.Log = usedLog(970 << 10)
 		_, err = s.accept(t.Context(), evil, nil, oneEvent)
-		require.ErrorContains(t, err, "channel evil has its share of the log", name)
+		require.ErrorContains(t, err, "channel evil has reached its quota of the log", name)
 		_, err = s.accept(t.Context(), honest, nil, oneEvent)
 		require.NoError(t, err, name)
 	}

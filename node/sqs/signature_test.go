@@ -66,7 +66,7 @@ func TestARememberedKeyServesOnlyItsOwnSecretAndDay(t *testing.T) {
 		sqsclient.Sign(r, "key", nil, now)
 		require.NoError(t, verify(r, sqsclient.Secret, "", now))
 		require.Error(t, verify(r, "its replacement", "", now))
-		require.Equal(t, day+1, verifier.keys.Len(), "a refused request leaves no key behind")
+		require.Equal(t, day+1, verifier.keys.Len(), "a rejected request leaves no key behind")
 	}
 }
 

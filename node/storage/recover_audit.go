@@ -58,7 +58,7 @@ func (s *Storage) auditRecovery(ctx context.Context, trail *audit.Trail, due str
 		return false
 	}
 	if err := s.Dir.Remove(filepath.Base(due)); err != nil {
-		s.log.Warn("the audit record of a recovery was written, and may be repeated after a restart", "error", err)
+		s.log.Warn("the audit record of a recovery was written, and may be written again after a restart", "error", err)
 	}
 	return true
 }

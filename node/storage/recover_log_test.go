@@ -160,7 +160,7 @@ func TestEmitterStuckAtALostEntryCanBeRemovedAndRedeclared(t *testing.T) {
 			lost = index
 		}
 	}
-	require.LessOrEqual(t, b.Machine.Floor(), lost, "the log is held")
+	require.LessOrEqual(t, b.Machine.Floor(), lost, "the log is pinned")
 	without := ordersInFives()
 	without.Emitters = nil
 	without.ApplyDefaults()

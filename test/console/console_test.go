@@ -134,7 +134,7 @@ func (s *story) holding(t *testing.T) {
 		window.top0 = link.getBoundingClientRect().top, window.flow0 = document.querySelector("#flow").innerHTML, true`)
 	s.send(t, "orders", "order.created", "c-1", 1)
 	b.until(`document.querySelector("#flow").innerHTML !== flow0 || !` + refreshNow)
-	b.shows("Held while you use it")
+	b.shows("Paused while you use it")
 	require.True(t, eval[bool](b, `document.activeElement === link && chosen !== "" && String(getSelection()) === chosen &&
 		scrollY > 0 && Math.abs(link.getBoundingClientRect().top - top0) < 1`))
 
@@ -236,7 +236,7 @@ func (s *story) leaderDies(t *testing.T) {
 	shows := func(text string) { b.until(fmt.Sprintf("document.body.innerText.includes(%q)", text)) }
 	b.open(consoleOf(followers[0]))
 	s.processes[leader.ID].Kill()
-	shows(leader.ID + " does not answer")
+	shows(leader.ID + " does not respond")
 	b.click("nav", "Cluster")
 	b.comesToShow("The cluster cannot lose a node")
 

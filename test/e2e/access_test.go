@@ -247,7 +247,7 @@ func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	logged(`"needs_restart":["limits.header: 5s -> 7s"]`)
 	status, answer = p.post("/v1/channels/orders/events", "application/json", deep)
 	require.Equal(t, 400, status, answer)
-	logged(`"msg":"answered"`) // a line of debug
+	logged(`"msg":"responded"`) // a line of debug
 
 	reload("limits: {depth: many}\n")
 	logged("configuration not reloaded")

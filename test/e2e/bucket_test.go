@@ -38,7 +38,7 @@ func onBucket(s *testbucket.Server, env ...string) options {
 func (p *process) startAsStandby() *process {
 	p.start()
 	eventually(p.g.t, time.Minute, p.id+" is a standby", func() error {
-		if err := p.client().Ready(p.g.t.Context()); err == nil || !strings.Contains(err.Error(), "the holder is") {
+		if err := p.client().Ready(p.g.t.Context()); err == nil || !strings.Contains(err.Error(), "the active node is") {
 			return fmt.Errorf("readiness: %v", err)
 		}
 		return nil
@@ -83,7 +83,7 @@ func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
 	require.Contains(t, answer, `"committed":"no"`)
 	_, err := newClient(t, b.http, a.http).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err, "the client goes on to the holder")
-	g.awaitOutput(`\nn1 +holder +ready.*\nn2 +standby +ready`, "status")
+	g.awaitOutput(`\nn1 +active +ready.*\nn2 +standby +ready`, "status")
 
 	w := startWriters(t, "orders", g.addresses(), 4, 10)
 	defer w.halt()
@@ -409,7 +409,7 @@ func TestBucketWithoutItsHeadIsReplacedFromTheHoldersDirectory(t *testing.T) {
 	require.Contains(t, tailOf(p.logTo, 500), "keep all data directories")
 
 	require.NoError(t, os.Remove(filepath.Join(p.dir, "bucket-cache")))
-	g.opts.env = []string{"PENSTOCK_NODE_ID=holder", "PENSTOCK_DEAD_LETTER_DIRECTORY=" + t.TempDir()}
+	g.opts.env = []string{"PENSTOCK_NODE_ID=active", "PENSTOCK_DEAD_LETTER_DIRECTORY=" + t.TempDir()}
 	p.start()
 	p.waitReady(time.Minute)
 	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.http)

@@ -294,7 +294,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	eventually(t, time.Minute, "held", func() error {
 		sum := 0.0
 		for _, p := range b.nodes {
-			sum += p.metric("penstock_emit_held")
+			sum += p.metric("penstock_emit_blocked")
 		}
 		if e := b.ledger(b.c); sum == 0 || e.Pending == 0 {
 			return fmt.Errorf("held %v, %+v", sum, e)

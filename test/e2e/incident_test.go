@@ -55,7 +55,7 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
 	}
 
 	const cause = `.*\n.*422 Unprocessable Entity “currency is required”`
-	refused := g.follow(`orders/billing (?:refuses|has 12 dead letters of) order.refunded` + cause + `.*\n  12 events`)
+	refused := g.follow(`orders/billing (?:rejects|has 12 dead letters of) order.refunded` + cause + `.*\n  12 events`)
 	parked := g.follow(`keyed/billing has 12 parked keys, all at order.refunded` + cause)
 	down := g.follow(`leads/crm has been down.*\n.*connection refused`)
 	g.run(1, "", "status", "--check")

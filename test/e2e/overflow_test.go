@@ -89,7 +89,7 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 
 	o.sendUntil("the channel has its share of the log", func(status int) bool { return status == 429 })
 	require.InDelta(t, 16*32, o.acked, 32, "half of a log of 32 segments")
-	require.Greater(t, o.nodes[0].metric("penstock_retention_held_ratio"), 0.9, "PenstockLogHalfHeld has fired long before")
+	require.Greater(t, o.nodes[0].metric("penstock_retention_pinned_ratio"), 0.9, "PenstockLogHalfPinned has fired long before")
 	require.Zero(t, o.end().Discarded)
 }
 

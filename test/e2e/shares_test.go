@@ -140,9 +140,9 @@ func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	n := startNeighbours(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", maxBytes: "48MiB", trailing: 16}, nowhere(1)...)
 	n.attack("the backlog is refused", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, answer string) bool {
 		require.NotEqual(t, 507, status, answer)
-		return status == 429 && strings.Contains(answer, "share of the log")
+		return status == 429 && strings.Contains(answer, "quota of the log")
 	})
-	held := func() float64 { return n.nodes[0].metric("penstock_retention_held_ratio") / 2 } // a share is half of this log
+	held := func() float64 { return n.nodes[0].metric("penstock_retention_pinned_ratio") / 2 } // a share is half of this log
 	for range scale(t, 20, 1) {
 		for held() < 0.69 { // a lap begins at 11/16 in so small a log
 			n.valid(128 << 10)
@@ -186,7 +186,7 @@ func TestOperatorsFillOnlyTheirShareOfTheAuditTrail(t *testing.T) {
 			status, answer = as(name, "POST", "/v1/dlq/replay", replay)
 			require.NotEqual(t, 400, status, answer)
 		}
-		require.Contains(t, answer, "the account of "+name+" has its share of the audit trail")
+		require.Contains(t, answer, "the account of "+name+" has reached its quota of the audit trail")
 	}
 	status, answer = as("ada", "POST", "/v1/emitters/orders/e0/pause", []byte(`{}`))
 	require.Equal(t, 200, status, answer)

@@ -41,9 +41,9 @@ func TestChartRefusesUnsafeValues(t *testing.T) {
 	for value, want := range map[string]string{
 		"storage.deadLetters.existingClaim=shared":       "all replicas would share that claim",
 		"storage.data.accessMode=ReadWriteMany":          "must not share a volume",
-		"config.dead_letter.directory=/var/lib/penstock": "config.dead_letter.directory is refused",
-		"config.tls.raft=off":                            "config.tls.raft is refused",
-		"config.node.id=n1":                              "config.node.id is refused",
+		"config.dead_letter.directory=/var/lib/penstock": "config.dead_letter.directory is rejected",
+		"config.tls.raft=off":                            "config.tls.raft is rejected",
+		"config.node.id=n1":                              "config.node.id is rejected",
 		"config.drain=5m":                                "set drainSeconds",
 		"config.drain_delay=5s":                          "set drainDelaySeconds",
 		"storage.data.size=50G":                          "/storage/data/size",

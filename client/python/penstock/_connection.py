@@ -1,4 +1,4 @@
-"""One request to one address, and the meaning of its answer."""
+"""One request to one address, and the meaning of its response."""
 
 import contextlib
 import http.client
@@ -17,7 +17,7 @@ from ._route import Address
 
 _CONNECT_TIMEOUT = 3.0
 _MAX_TIMEOUT = 2e6  # a socket takes no infinity
-_MAX_ANSWER = 16 << 20
+_MAX_RESPONSE = 16 << 20
 _PROBLEM_PREFIX = "urn:penstock:problem:"
 
 
@@ -38,7 +38,7 @@ class Failure:
 
 
 class Connection:
-    """Belongs to one thread, except for interrupt. It never repeats a request, and follows no redirect."""
+    """Belongs to one thread, except for interrupt. It never retries a request, and follows no redirect."""
 
     def __init__(self, channel: str, token: str | None, tls: ssl.SSLContext | None, timeout: float) -> None:
         self._path = f"/v1/channels/{quote(channel, safe='')}/events?detail=1"
@@ -65,12 +65,12 @@ class Connection:
             with contextlib.suppress(ConnectionError, ssl.SSLError):  # a 413 can come before the end of the upload
                 connection.request("POST", self._path, body, self._headers)
             with connection.getresponse() as response:
-                if response.status < 200:  # http.client skips only 100, and the real answer is still to come
-                    raise ValueError(f"the interim answer {response.status} is not supported")
-                text = response.read(_MAX_ANSWER)
+                if response.status < 200:  # http.client skips only 100, and the real response is still to come
+                    raise ValueError(f"the interim response {response.status} is not supported")
+                text = response.read(_MAX_RESPONSE)
                 if not response.isclosed():
                     self.close()
-                return _success(response, text, events) if 200 <= response.status < 300 else _refusal(response, text)
+                return _success(response, text, events) if 200 <= response.status < 300 else _rejection(response, text)
         except Exception as error:  # whatever it is, the events must get an outcome
             self.close()
             return Failure("timed out" if time.monotonic() > deadline else f"{type(error).__name__}: {error}", sent)
@@ -121,11 +121,11 @@ def _success(response: http.client.HTTPResponse, text: bytes, events: int) -> Su
     """A 200 counts only if it has a result for each event, which the page of a proxy has not."""
     results = json.loads(text)["events"]
     if len(results) != events or not all(isinstance(result["position"], str) for result in results):
-        raise ValueError(f"the answer lacks the results of {events} events")
+        raise ValueError(f"the response lacks the results of {events} events")
     return Success(results, response.getheader("Penstock-Node", ""), response.getheader("Penstock-Leader", ""))
 
 
-def _refusal(response: http.client.HTTPResponse, text: bytes) -> Failure:
+def _rejection(response: http.client.HTTPResponse, text: bytes) -> Failure:
     fields = _node_problem(text)
     if fields:
         problem = Problem(response.status, fields["type"].removeprefix(_PROBLEM_PREFIX), fields.get("detail", ""))
@@ -138,7 +138,7 @@ def _refusal(response: http.client.HTTPResponse, text: bytes) -> Failure:
 
 
 def _node_problem(text: bytes) -> dict[str, Any]:
-    """Returns the fields of a node's answer, and none for that of a proxy."""
+    """Returns the fields of a node's response, and none for that of a proxy."""
     try:
         fields: dict[str, Any] = json.loads(text)
         return fields if fields["type"].startswith(_PROBLEM_PREFIX) else {}

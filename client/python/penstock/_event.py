@@ -26,7 +26,7 @@ class Event:
     schema: str | None = None
     """The attribute dataschema."""
     time: datetime | None = None
-    """Needs a time zone. The producer sets none, because a repeat with another time would be a conflict."""
+    """Needs a time zone. The producer sets none, because a retry with another time would be a conflict."""
     extensions: Mapping[str, str] = field(default_factory=dict)
     """Further attributes, such as traceparent and tracestate."""
 
@@ -45,16 +45,16 @@ class Receipt:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """The answer to a refused request."""
+    """The response to a rejected request."""
 
     status: int
     kind: str
-    """A stable name such as "bad-event". It is empty if the answer is not from a node."""
+    """A stable name such as "bad-event". It is empty if the response is not from a node."""
     detail: str
 
 
 class SendError(Exception):
-    """An event has not got a receipt. problem is set if an answer is the cause."""
+    """An event has not got a receipt. problem is set if a response is the cause."""
 
     def __init__(self, message: str, id: str, problem: Problem | None = None) -> None:
         super().__init__(message, id, problem)

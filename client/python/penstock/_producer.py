@@ -25,7 +25,7 @@ class Producer:
     """Sends the events of one source to one channel, in the order in which it took them. It is safe for all threads.
 
     Close it, or use it in a with statement: events that wait when the program ends are lost. The logger "penstock"
-    warns of each request that is repeated. A log handler that sends to the producer must filter that logger out, or
+    warns of each request that is retried. A log handler that sends to the producer must filter that logger out, or
     each can wait for the other. docs/guides/sending.md has the rules. All times are seconds.
 
     Args:
@@ -33,9 +33,9 @@ class Producer:
         source: the attribute of all its events, such as "/shop".
         tls: if it is set, an address without a scheme means https.
         max_events, max_bytes: bound the events that have no outcome yet.
-        request_timeout: limits one request. The default exceeds a node's deadline, so that its answer arrives first.
-        retry_for: how long an event is repeated after a request with an unknown outcome. Keep it below the
-            channel's dedup.window, or a repeat may be stored again.
+        request_timeout: limits one request. The default exceeds a node's deadline, so that its response arrives first.
+        retry_for: how long an event is retried after a request with an unknown outcome. Keep it below the
+            channel's dedup.window, or a retry may be stored again.
     """
 
     def __init__(
@@ -71,16 +71,16 @@ class Producer:
 
     def send(self, event: Event, timeout: float | None = None) -> Receipt:
         """Returns when the event is committed, or raises NotCommitted or UnknownOutcome."""
-        self._refuse_own_threads("send")
+        self._reject_own_threads("send")
         return self.enqueue(event, timeout).result()
 
     def enqueue(self, event: Event, timeout: float | None = None) -> Future[Receipt]:
-        """Returns as soon as the producer has room for the event. The future has the outcome of send.
+        """Returns as soon as the producer has capacity for the event. The future has the outcome of send.
 
         timeout applies until the outcome. Without one, the producer tries for as long as the cluster is away or
         overloaded. The future can be cancelled until a request has held the event. Its callbacks run in the
         producer's threads, so they must not block. There, send and close raise a RuntimeError, and enqueue fails the
-        event if there is no room.
+        event if there is no capacity.
         """
         pending = Pending(uuid.uuid4().hex if event.id is None or event.id == "" else event.id, _deadline(timeout))
         try:
@@ -97,13 +97,13 @@ class Producer:
         return pending.future
 
     def close(self, timeout: float | None = None) -> None:
-        """Refuses new events, and waits until all others have their outcome.
+        """Rejects new events, and waits until all others have their outcome.
 
         After the timeout, the remaining events fail, and close raises a TimeoutError that counts them.
         """
         if os.getpid() != self._process:
             return  # the events and the connection are the parent's
-        self._refuse_own_threads("close")
+        self._reject_own_threads("close")
         try:
             left = self._queue.close(_deadline(timeout))
         finally:
@@ -120,7 +120,7 @@ class Producer:
         except TimeoutError as error:  # it must not replace the KeyboardInterrupt
             log.warning("%s", error)
 
-    def _refuse_own_threads(self, call: str) -> None:
+    def _reject_own_threads(self, call: str) -> None:
         if threading.current_thread() in self._threads:
             raise RuntimeError(f"a callback cannot call {call}, because the producer would wait for itself")
 
@@ -137,20 +137,20 @@ class Producer:
             if not batch:
                 continue
             began, address = time.monotonic(), self._route.current
-            answer = self._connection.post(address, body, len(batch))
-            if isinstance(answer, Success):
-                self._commit(batch, answer)
+            response = self._connection.post(address, body, len(batch))
+            if isinstance(response, Success):
+                self._commit(batch, response)
                 continue
-            self._queue.release(batch, began if answer.unknown else math.inf)
-            if self._refuse(batch, len(body), answer) and not self._queue.stopped.is_set():
-                self._queue.trouble = f"{address.host}:{address.port}: {answer.reason}"
-                log.warning("a request will be repeated: %s", self._queue.trouble)
+            self._queue.release(batch, began if response.unknown else math.inf)
+            if self._handle_failure(batch, len(body), response) and not self._queue.stopped.is_set():
+                self._queue.trouble = f"{address.host}:{address.port}: {response.reason}"
+                log.warning("a request will be retried: %s", self._queue.trouble)
         self._connection.close()
 
-    def _commit(self, batch: list[Pending], answer: Success) -> None:
-        self._route.succeeded(answer.node, answer.leader)
+    def _commit(self, batch: list[Pending], response: Success) -> None:
+        self._route.succeeded(response.node, response.leader)
         self._queue.trouble, self._events = "", min(2 * self._events, _REQUEST_EVENTS)
-        for event, result in zip(batch, answer.results):
+        for event, result in zip(batch, response.results):
             if result.get("conflict"):
                 self._queue.release([event], math.inf)
                 self._queue.fail(event, "the channel has another event with this id")
@@ -158,7 +158,7 @@ class Producer:
                 duplicate, poisoned = "duplicate_of" in result, result.get("poisoned", False)
                 self._queue.commit(event, Receipt(event.id, result["position"], duplicate, poisoned))
 
-    def _refuse(self, batch: list[Pending], size: int, failure: Failure) -> bool:
+    def _handle_failure(self, batch: list[Pending], size: int, failure: Failure) -> bool:
         """Handles a failed request. Returns whether all its events stay in the queue."""
         problem, half = failure.problem, max(len(batch) // 2, 1)
         if failure.unknown or problem is None or problem.status in (503, 408):

@@ -40,11 +40,11 @@ class Queue:
 
     def __init__(self, max_events: int, max_bytes: int, retry_for: float) -> None:
         self._max_events, self._max_bytes, self._retry_for = max_events, max_bytes, retry_for
-        # Held by the one caller that may wait for room, so that small events cannot starve a large one.
+        # Held by the one caller that may wait for capacity, so that small events cannot starve a large one.
         self._turn = threading.Lock()
         self._lock = threading.RLock()
         self._work = threading.Condition(self._lock)
-        self._room = threading.Condition(self._lock)
+        self._freed = threading.Condition(self._lock)
         self._events: OrderedDict[Pending, None] = OrderedDict()  # oldest first, with those of the request under way
         self._count = self._bytes = 0  # of the events whose futures are not resolved
         self._first_deadline = math.inf
@@ -53,17 +53,17 @@ class Queue:
         self.trouble = ""  # why the last request failed
 
     def add(self, event: Pending, *, wait: bool) -> None:
-        """Queues the event once there is room, or raises NotCommitted."""
+        """Queues the event once there is capacity, or raises NotCommitted."""
         size = len(event.text)
         if size > self._max_bytes:
-            raise _refused(event, f"the event has {size} bytes, and the producer's max_bytes is {self._max_bytes}")
+            raise _rejected(event, f"the event has {size} bytes, and the producer's max_bytes is {self._max_bytes}")
         if not wait:
-            return self._append(event, "the producer is full, and its own threads cannot wait for room")
+            return self._append(event, "the producer is full, and its own threads cannot wait for capacity")
         if not self._turn.acquire(timeout=_left(event.deadline)):
-            raise _refused(event, self._with_trouble(TIMED_OUT))
+            raise _rejected(event, self._with_trouble(TIMED_OUT))
         try:
             with self._lock:
-                self._room.wait_for(lambda: self._closed or self._fits(size), _left(event.deadline))
+                self._freed.wait_for(lambda: self._closed or self._fits(size), _left(event.deadline))
                 self._append(event, TIMED_OUT)
         finally:
             self._turn.release()
@@ -71,11 +71,11 @@ class Queue:
     def _append(self, event: Pending, if_full: str) -> None:
         with self._lock:
             if self._closed:
-                raise _refused(event, CLOSED)
+                raise _rejected(event, CLOSED)
             if time.monotonic() >= event.deadline:
-                raise _refused(event, self._with_trouble(TIMED_OUT))
+                raise _rejected(event, self._with_trouble(TIMED_OUT))
             if not self._fits(len(event.text)):
-                raise _refused(event, self._with_trouble(if_full))
+                raise _rejected(event, self._with_trouble(if_full))
             self._events[event] = None
             self._count += 1
             self._bytes += len(event.text)
@@ -101,7 +101,7 @@ class Queue:
                 if now >= event.deadline or not event.start():
                     overdue.append((event, TIMED_OUT))
                 elif now - event.doubted > self._retry_for:
-                    reason = f"not repeated after {self._retry_for}s, because the channel may have forgotten its id"
+                    reason = f"not retried after {self._retry_for}s, because the channel may have forgotten its id"
                     overdue.append((event, reason))
                 else:
                     event.sending = True
@@ -141,7 +141,7 @@ class Queue:
             if event.sending or event.doubted < math.inf:
                 event.future.set_exception(UnknownOutcome(f"outcome unknown: {reason}", event.id, problem))
             else:
-                event.future.set_exception(_refused(event, reason, problem))
+                event.future.set_exception(_rejected(event, reason, problem))
 
         self._finish(event, resolve)
 
@@ -152,8 +152,8 @@ class Queue:
         try:
             with self._lock:
                 self._closed = True
-                self._room.notify_all()
-                self._room.wait_for(lambda: self._count == 0, _left(deadline))
+                self._freed.notify_all()
+                self._freed.wait_for(lambda: self._count == 0, _left(deadline))
         finally:  # also after Ctrl-C
             with self._lock:
                 self.stopped.set()
@@ -181,7 +181,7 @@ class Queue:
             with self._lock:
                 self._count -= 1
                 self._bytes -= size
-                self._room.notify_all()
+                self._freed.notify_all()
 
     def _fits(self, size: int) -> bool:
         return self._count < self._max_events and self._bytes + size <= self._max_bytes
@@ -190,7 +190,7 @@ class Queue:
         return f"{reason} (the last request failed: {self.trouble})" if self.trouble else reason
 
 
-def _refused(event: Pending, reason: str, problem: Problem | None = None) -> NotCommitted:
+def _rejected(event: Pending, reason: str, problem: Problem | None = None) -> NotCommitted:
     return NotCommitted(f"not committed: {reason}", event.id, problem)
 
 

@@ -1,4 +1,4 @@
-"""The choice among a producer's addresses. Answers name nodes only by id, so none can lead it elsewhere."""
+"""The choice among a producer's addresses. Responses name nodes only by id, so none can lead it elsewhere."""
 
 import random
 import time
@@ -18,7 +18,7 @@ class Address:
     host: str
     port: int
     secure: bool
-    node: str = ""  # that answered here last
+    node: str = ""  # that responded here last
     failures: int = 0  # in a row
     rests: float = 0  # it gets no request before
     shunned: float = 0  # a producer that has a working address does not look for the leader here before

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 
 
 class Unverified(Exception):
-    """A request is not from Penstock, or is too old or too large. Answer 401."""
+    """A request is not from Penstock, or is too old or too large. Respond with 401."""
 
 
 class Headers(Protocol):
@@ -32,7 +32,7 @@ class Delivery:
     source: str
     type: str
     mark: str
-    """The same for every delivery of this event, and for no other event. Store it to recognise repeats."""
+    """The same for every delivery of this event, and for no other event. Store it to recognise duplicates."""
     attributes: dict[str, str]
     """All attributes by their CloudEvents names. In binary mode, the signature covers only id and source."""
     data: Any

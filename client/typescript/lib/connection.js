@@ -1,4 +1,4 @@
-// One request to one address, and the meaning of its answer.
+// One request to one address, and the meaning of its response.
 "use strict";
 /** @import { Problem, ProducerOptions } from "../penstock" */
 
@@ -8,7 +8,7 @@ const { messageOf } = require("./event.js");
 
 const CONNECT_TIMEOUT_MS = 3000;
 const MAX_TIMEOUT_MS = 2e9; // setTimeout turns a much longer one into 1 ms
-const MAX_ANSWER = 16 << 20;
+const MAX_RESPONSE = 16 << 20;
 const PROBLEM_PREFIX = "urn:penstock:problem:";
 
 /**
@@ -22,7 +22,7 @@ const PROBLEM_PREFIX = "urn:penstock:problem:";
  * @property {number} [retryAfterMs]
  */
 
-// It never repeats a request, and follows no redirect.
+// It never retries a request, and follows no redirect.
 class Connection {
   #path;
   #headers;
@@ -47,7 +47,7 @@ class Connection {
     try {
       const { response, text } = await this.#exchange(origin, body, progress);
       const status = response.statusCode ?? 0;
-      return status >= 200 && status < 300 ? success(response, text, events) : refusal(response, status, text);
+      return status >= 200 && status < 300 ? success(response, text, events) : rejection(response, status, text);
     } catch (error) {
       return { reason: messageOf(error), unknown: progress.connected };
     }
@@ -90,7 +90,7 @@ class Connection {
         let size = 0;
         response.on("data", (chunk) => {
           chunks.push(chunk);
-          if ((size += chunk.length) > MAX_ANSWER) giveUp("the answer is too large");
+          if ((size += chunk.length) > MAX_RESPONSE) giveUp("the response is too large");
         });
         response.on("error", reject);
         response.on("end", () => {
@@ -110,13 +110,13 @@ class Connection {
 function success({ headers }, text, events) {
   const results = parse(text)?.events;
   if (!Array.isArray(results) || results.length !== events || !results.every((r) => typeof r?.position === "string")) {
-    throw new Error(`the answer lacks the results of ${events} events`);
+    throw new Error(`the response lacks the results of ${events} events`);
   }
   return { results, node: String(headers["penstock-node"] ?? ""), leader: String(headers["penstock-leader"] ?? "") };
 }
 
 /** @param {http.IncomingMessage} response @param {number} status @param {string} text @returns {Failure} */
-function refusal({ headers, statusMessage }, status, text) {
+function rejection({ headers, statusMessage }, status, text) {
   const wait = headers["retry-after"] ?? "";
   const retryAfterMs = Math.max(0, (/^\d+$/.test(wait) ? Number(wait) * 1000 : Date.parse(wait) - Date.now()) || 0);
   const fields = parse(text);

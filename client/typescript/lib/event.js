@@ -45,14 +45,14 @@ function encode({ type, data, key, contentType, subject, schema, time, extension
   if (taken) throw new TypeError(`extension ${taken}: the name belongs to a field of the event`);
   // Data may be empty, unlike an attribute.
   const given = Object.entries({ ...fields, ...extensions }).filter(([name, value]) => value !== "" || DATA.includes(name));
-  return JSON.stringify(Object.fromEntries(given), refuseLoss);
+  return JSON.stringify(Object.fromEntries(given), rejectLoss);
 }
 
 /**
  * JSON.stringify would turn NaN into null, and a Map, a Set, a Promise or an ArrayBuffer into {}.
  * @param {string} name @param {any} value
  */
-function refuseLoss(name, value) {
+function rejectLoss(name, value) {
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${name}: JSON has no ${value}`);
   const kind = typeof value === "object" && value?.[Symbol.toStringTag];
   if (kind && Object.keys(value).length === 0) throw new TypeError(`${name}: JSON has no ${kind}`);

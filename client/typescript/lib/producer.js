@@ -109,16 +109,16 @@ class Producer {
     const began = performance.now();
     const { origin } = this.#route.current;
     this.#sending = true;
-    const answer = await this.#connection.post(origin, body, batch.length);
+    const response = await this.#connection.post(origin, body, batch.length);
     this.#sending = false;
     for (const event of batch) {
       event.sending = false;
-      if ("unknown" in answer && answer.unknown) event.doubted = Math.min(event.doubted, began);
+      if ("unknown" in response && response.unknown) event.doubted = Math.min(event.doubted, began);
     }
-    if ("results" in answer) {
-      this.#commit(batch, answer);
-    } else if (this.#refuse(batch, size, answer) && this.#queue.size > 0) {
-      this.#queue.trouble = `${origin}: ${answer.reason}`;
+    if ("results" in response) {
+      this.#commit(batch, response);
+    } else if (this.#handleFailure(batch, size, response) && this.#queue.size > 0) {
+      this.#queue.trouble = `${origin}: ${response.reason}`;
       void this.#tellRetry(this.#queue.trouble);
     }
     this.#proceed();
@@ -133,7 +133,7 @@ class Producer {
     }
   }
 
-  /** @param {Pending[]} batch @param {Success} answer */
+  /** @param {Pending[]} batch @param {Success} response */
   #commit(batch, { results, node, leader }) {
     this.#route.succeeded(node, leader);
     this.#queue.trouble = "";
@@ -149,7 +149,7 @@ class Producer {
    * Handles a failed request. Returns whether all its events stay in the queue.
    * @param {Pending[]} batch @param {number} size @param {Failure} failure
    */
-  #refuse(batch, size, { reason, unknown, problem, ordinal = -1, retryAfterMs = 0 }) {
+  #handleFailure(batch, size, { reason, unknown, problem, ordinal = -1, retryAfterMs = 0 }) {
     const half = Math.max(batch.length >> 1, 1);
     if (unknown || !problem || problem.status === 503 || problem.status === 408) {
       this.#events = half;

@@ -27,7 +27,7 @@ class Pending {
 class Queue {
   /** Oldest first, with those of the request under way. @type {Set<Pending>} */
   #events = new Set();
-  /** The calls that wait for room. @type {Set<Pending>} */
+  /** The calls that wait for capacity. @type {Set<Pending>} */
   #waiting = new Set();
   /** A signal has one listener for all its events, because each further one costs more. @type {Map<AbortSignal, Set<Pending>>} */
   #signals = new Map();
@@ -75,7 +75,7 @@ class Queue {
     let size = 1;
     for (const event of this.#events) {
       if (now - event.doubted > retryForMs) {
-        this.#giveUp(event, `not repeated after ${retryForMs} ms, because the channel may have forgotten its id`);
+        this.#giveUp(event, `not retried after ${retryForMs} ms, because the channel may have forgotten its id`);
         continue;
       }
       if (batch.length === most || (batch.length > 0 && size + event.bytes + 1 > bodyBytes)) break;

@@ -1,4 +1,4 @@
-// The choice among a producer's addresses. Answers name nodes only by id, so none can lead it elsewhere.
+// The choice among a producer's addresses. Responses name nodes only by id, so none can lead it elsewhere.
 "use strict";
 
 const FIRST_PAUSE_MS = 100;
@@ -8,7 +8,7 @@ const MAX_RETRY_AFTER_MS = 30_000;
 const FIRST_SHUN_MS = 30_000;
 
 class Address {
-  node = ""; // that answered here last
+  node = ""; // that responded here last
   failures = 0; // in a row
   rests = 0; // it gets no request before
   shunned = 0; // a producer that has a working address does not look for the leader here before

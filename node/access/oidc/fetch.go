@@ -72,7 +72,7 @@ func download(ctx context.Context, client *http.Client, url string) ([]byte, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answered %d", url, resp.StatusCode)
+		return nil, fmt.Errorf("%s returned %d", url, resp.StatusCode)
 	}
 	return io.ReadAll(resp.Body)
 }

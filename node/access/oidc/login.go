@@ -67,14 +67,14 @@ func (l *Login) End(ctx context.Context, code, state, verifier string) (string, 
 	}
 	answer, err := client.Exchange(ctx, code, oauth2.VerifierOption(verifier))
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the rest of its text may quote the secret
-		return "", fmt.Errorf("exchange the code: the issuer answered %d %.64q", refused.Response.StatusCode, refused.ErrorCode)
+		return "", fmt.Errorf("exchange the code: the issuer returned %d %.64q", refused.Response.StatusCode, refused.ErrorCode)
 	}
 	if err != nil {
 		return "", fmt.Errorf("exchange the code: %w", err)
 	}
 	token, _ := answer.Extra("id_token").(string)
 	if nonceOf(token) != state {
-		return "", errors.New("the issuer's answer has no ID token with the nonce of this login")
+		return "", errors.New("the issuer's response has no ID token with the nonce of this login")
 	}
 	return token, nil
 }

@@ -144,7 +144,7 @@ func BenchmarkAuthorizeIngest(b *testing.B) {
 				q := peer.Request{From: "n2", Member: true, Method: cluster.MethodPropose, Grant: grant, Body: body}
 				if l.auth.Allow(a, need, "orders") != nil || !l.auth.Sources(a, "orders").Contains("erp/a") ||
 					l.auth.Charge(a, 100, 1) != nil || l.Admit(q) != nil {
-					b.Fatal("the request was refused")
+					b.Fatal("the request was rejected")
 				}
 			}
 		})

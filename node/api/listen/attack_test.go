@@ -63,7 +63,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 				select {
 				case <-arrived:
 				case <-time.After(20 * time.Second):
-					require.Fail(t, "the request was refused")
+					require.Fail(t, "the request was rejected")
 				}
 			}
 			send := func(line string) net.Conn {

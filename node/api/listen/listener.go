@@ -75,8 +75,8 @@ func (l *Listener) Beside(other net.Listener, limits Limits) *Listener {
 // Metric returns the metric of the strangers' share of the CPU.
 func (l *Listener) Metric() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "penstock_node_stranger_wait_seconds_total",
-		Help: "Time that connections have waited for the CPU share of callers without a credential. It rises fast during a flood.",
+		Name: "penstock_node_anonymous_wait_seconds_total",
+		Help: "Time that connections have waited for the CPU quota of callers without a credential. It rises fast during a flood.",
 	}, func() float64 { return l.strangers.Waited().Seconds() })
 }
 

@@ -56,9 +56,9 @@ func TestConnectionsNearTheLimitGetARefusal(t *testing.T) {
 	three := dial()
 	require.Equal(t, 429, get(t, three, "/v1/channels"))
 	health := dial()
-	require.Equal(t, 204, get(t, health, "/healthz"), "health checks are still answered")
+	require.Equal(t, 204, get(t, health, "/healthz"), "health checks are still served")
 	fourth := dial()
-	require.Equal(t, 204, get(t, fourth, "/metrics"), "the refused connection was closed, its place is free again")
+	require.Equal(t, 204, get(t, fourth, "/metrics"), "the rejected connection was closed, its place is free again")
 
 	// All slots are taken, so the next connection waits for a free one.
 	waiting := dial()

@@ -5,7 +5,7 @@ info:
   version: "1"
   description: >-
     Penstock takes events, stores them on a majority of its nodes, and delivers them. docs/reference/api.md explains the
-    routes. A newer node may add fields to an answer, and values to an enum. Generate your client from the document of
+    routes. A newer node may add fields to a response, and values to an enum. Generate your client from the document of
     your newest node.
 
 securitySchemes:
@@ -26,18 +26,18 @@ statuses:
   413: The request exceeds a limit. Nothing is committed.
   414: The path and the query are too long.
   415: The content type or the encoding is not supported.
-  429: Nothing is committed. Repeat the request after Retry-After.
+  429: Nothing is committed. Retry the request after Retry-After.
   431: The header is too large.
   500: A bug, or a damaged entry in the log. The field committed has the outcome of a write.
-  503: Nothing is committed. Repeat the request, at any node.
-  504: The outcome is unknown. Repeat the request with the same ids.
+  503: Nothing is committed. Retry the request, at any node.
+  504: The outcome is unknown. Retry the request with the same ids.
   507: The disk or the log is full. Nothing is committed.
 
 headers:
   X-Request-Id: {description: The request's id in the node's log and in the audit trail., schema: {type: string}}
   Retry-After: {description: The seconds to wait., schema: {type: integer}}
   ETag: {description: The value for If-Match., schema: {type: string}}
-  Penstock-Node: {description: The id of the node that answers., schema: {type: string}}
+  Penstock-Node: {description: The id of the node that responds., schema: {type: string}}
   Penstock-Leader: {description: "The id of the leader, if the node knows it.", schema: {type: string}}
   Penstock-Next: {description: The value of from for the next page., required: true, schema: {type: string}}
   Penstock-First: {description: The first readable log index., required: true, schema: {type: integer, format: int64}}
@@ -56,7 +56,7 @@ schemas:
     additionalProperties: true
     properties: &attributes
       specversion: {type: string, enum: ["1.0"]}
-      id: {type: string, minLength: 1, description: With the source it identifies the event. A repeat is dropped.}
+      id: {type: string, minLength: 1, description: With the source it identifies the event. A duplicate is dropped.}
       source: {type: string, minLength: 1}
       type: {type: string, minLength: 1}
       subject: {type: string}
@@ -86,7 +86,7 @@ parameters:
   query channel: *channel
   query emitter: *emitter
   query timeout: {description: A shorter deadline than the node's., pattern: &duration '^([1-9][0-9]{0,5}(h|m|s|ms))+$', example: 10s}
-  query stale: {description: Answer from the node's own state. That needs no majority.}
+  query stale: {description: Respond from the node's own state. That needs no majority.}
   query reason: &reason {description: "Why, for the audit trail.", maxLength: 1000, example: planned change}
   query discard: {description: Drop the pending and dead deliveries that prevent the change.}
   query dry_run: {description: Only show what would change.}
@@ -103,7 +103,7 @@ parameters:
   query limit: {description: The most items in a page., type: integer, minimum: 1, maximum: 1000}
   header traceparent: {description: The W3C trace context for the events that have none of their own.}
   header tracestate: {description: The state that belongs to traceparent.}
-  header If-Match: {description: The ETag of an earlier answer. The request fails if the channel has changed since.}
+  header If-Match: {description: The ETag of an earlier response. The request fails if the channel has changed since.}
 
 operations:
   POST /v1/channels/{channel}/events:
@@ -118,7 +118,7 @@ operations:
       query partition: {description: The partition that offset belongs to., maxLength: 256}
       query offset: {description: "POSITION:RECORD[:closed], committed with the events. It needs source.", pattern: '^[0-9]{1,20}:[0-9]{1,20}(:closed)?$'}
       query detail: {description: Return the position of each event.}
-      header Idempotency-Key: {description: "Gives plain events the ids KEY/0, KEY/1 and so on, so that a repeat is safe.", maxLength: 255, example: order-17}
+      header Idempotency-Key: {description: "Gives plain events the ids KEY/0, KEY/1 and so on, so that a retry is safe.", maxLength: 255, example: order-17}
       header Penstock-Key: {description: The order key of plain events., maxLength: 4096}
       header Penstock-Source: {description: The source of plain events., maxLength: 4096}
       header Penstock-Type: {description: The type of plain events., maxLength: 4096, example: order.paid}
@@ -147,10 +147,10 @@ operations:
     request:
       application/json: {schema: {description: As the other service sends it.}, example: {action: opened}}
       application/x-www-form-urlencoded: {schema: {type: object}}
-    answer:
+    response:
       application/json: {schema: {$ref: '#/components/schemas/SendResult'}}
-      text/plain: {schema: {type: string, description: The answer to Slack's challenge.}}
-  GET /v1/channels/{channel}/inbound: {id: probeInbound, tag: events, summary: Answer a service that tests the address before it sends webhooks}
+      text/plain: {schema: {type: string, description: The response to Slack's challenge.}}
+  GET /v1/channels/{channel}/inbound: {id: probeInbound, tag: events, summary: Respond to a service that tests the address before it sends webhooks}
   GET /v1/channels/{channel}/events:
     id: readEventLines
     tag: events
@@ -169,7 +169,7 @@ operations:
     statuses: [410]
     headers: *page
     parameters: *paging
-    answer:
+    response:
       application/json: {schema: {type: array, items: {$ref: '#/components/schemas/StoredEvent'}}}
   GET /v1/channels/{channel}/events/{position}:
     id: getEvent
@@ -189,7 +189,7 @@ operations:
       query filter: {description: An expression in CEL., example: data.order == 17}
       query limit: {description: The most events in a page., type: integer, minimum: 1, maximum: 500}
       query before: {description: The field next of the page before., pattern: '^[1-9][0-9]{0,17}(\.[0-9]{1,10})?$'}
-      query after: {description: The field to_index of an earlier answer., type: integer, format: int64, minimum: 0}
+      query after: {description: The field to_index of an earlier response., type: integer, format: int64, minimum: 0}
   GET /v1/events/{id...}:
     id: explainEvent
     tag: events
@@ -256,7 +256,7 @@ operations:
     tag: dlq
     summary: Send up to 50 dead letters again, and wait for the results
     statuses: [409]
-    request: {application/json: {example: {ids: [*letter], reason: the destination is mended}}}
+    request: {application/json: {example: {ids: [*letter], reason: the destination is fixed}}}
   POST /v1/dlq/discard:
     id: discardDeadLetters
     tag: dlq
@@ -303,7 +303,7 @@ operations:
     id: takeBackup
     tag: cluster
     summary: Download a backup
-    answer: {application/octet-stream: {schema: {type: string, format: binary}}}
+    response: {application/octet-stream: {schema: {type: string, format: binary}}}
   PUT /v1/cluster/dedup:
     id: limitDedup
     tag: cluster
@@ -353,7 +353,7 @@ refine:
   SourceList.sources: {nullable: true}
   Source.state: &sourceState {enum: [starting, running, waiting, failing, paused, unknown]}
   ChannelSource.state: *sourceState
-  Emitter.state: &emitterState {enum: [ok, failing, slowed, parked, down, held, paused, unknown]}
+  Emitter.state: &emitterState {enum: [ok, failing, slowed, parked, down, blocked, paused, unknown]}
   EmitterDetail.state: *emitterState
   Event.event: {$ref: '#/components/schemas/CloudEvent'}
   Delivery.state: {enum: [pending, delivered, filtered, dead, poison, discarded, lost, resolved, not-started]}

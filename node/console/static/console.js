@@ -3,7 +3,7 @@
 
 const main = document.querySelector("main");
 const maxTailRows = 300;
-const answerWithin = 15000;
+const respondWithin = 15000;
 
 addEventListener("keydown", (event) => {
   const search = document.getElementById("search");
@@ -17,8 +17,8 @@ addEventListener("keydown", (event) => {
 const section = document.querySelector("nav [aria-current]");
 if (section) section.parentNode.scrollLeft = section.offsetLeft - 150;
 
-// held reports whether a person is using the part: new content would take it away from under their hands.
-function held(part) {
+// inUse reports whether a person is using the part: new content would take it away from under their hands.
+function inUse(part) {
   const selection = getSelection();
   return part.matches(":focus-visible") ||
     part.querySelector(":focus-visible, details[open], a:hover, button:hover, summary:hover") !== null ||
@@ -42,7 +42,7 @@ function update(part, fresh) {
 // apply takes the parts of a fresh page, and keeps in its place what the person looks at. It reports whether it took all.
 function apply(page) {
   const parts = Array.from(document.querySelectorAll("[data-live]"));
-  const free = parts.filter((part) => !held(part));
+  const free = parts.filter((part) => !inUse(part));
   const anchor = parts.find((part) => !free.includes(part) && main.contains(part)) ??
     Array.from(main.querySelectorAll("[data-live]:not([data-live=tail]), [data-live=tail] > tr"))
       .find((part) => scrollY > 0 && part.getBoundingClientRect().top >= 0);
@@ -87,19 +87,19 @@ async function refresh() {
   clearTimeout(timer);
   const slow = setTimeout(() => show("warn", `Waiting · ${age()} old`), 3000);
   try {
-    const answer = await fetch(main.dataset.from || location.href,
-      { headers: { "Penstock-Refresh": "1" }, signal: AbortSignal.timeout(answerWithin) });
-    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if (answer.redirected) {
+    const response = await fetch(main.dataset.from || location.href,
+      { headers: { "Penstock-Refresh": "1" }, signal: AbortSignal.timeout(respondWithin) });
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    if (response.redirected) {
       main.dataset.every = 0;
       show("dead", "", "Your session has ended. Reload the page to log in.");
-    } else if (!answer.ok) {
-      show("dead", `Not live · ${age()} old`, `${page.querySelector("main h1")?.textContent ?? "The node does not answer"}.`);
+    } else if (!response.ok) {
+      show("dead", `Not live · ${age()} old`, `${page.querySelector("main h1")?.textContent ?? "The node does not respond"}.`);
     } else if (apply(page)) {
       freshAt = Date.now();
       show("delivered", "Live");
     } else {
-      show("soft", `Held while you use it · ${age()} old`);
+      show("soft", `Paused while you use it · ${age()} old`);
     }
   } catch {
     show("dead", `Not live · ${age()} old`, "The connection is lost.");

@@ -300,7 +300,7 @@ type hanging struct{ asked chan struct{} }
 func (h hanging) Deliver(ctx context.Context, _ *emit.Batch) emit.Result {
 	close(h.asked)
 	<-ctx.Done()
-	return emit.Result{Class: delivery.ClassTransient, Reason: "no answer"}
+	return emit.Result{Class: delivery.ClassTransient, Reason: "no response"}
 }
 
 func (hanging) Close() error { return nil }

@@ -44,7 +44,7 @@ func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 	now = now.Add(draftAge)
 	require.NoError(t, volume.Append(t.Context(), large(4)))
 	require.False(t, volume.Holds(left[0].ID))
-	require.Len(t, x.Machine.DeadLetters("", "", ""), 2, "no letter was discarded to make room")
+	require.Len(t, x.Machine.DeadLetters("", "", ""), 2, "no letter was discarded to free space")
 }
 
 // An earlier owner's leftover can never be committed, because its epoch is over.

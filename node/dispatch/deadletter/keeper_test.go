@@ -291,7 +291,7 @@ func TestARefusedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 		round()
 		require.NoError(t, write(0))
 		round()
-		require.Equal(t, 1, volume.Len(), "there is no hurry while there is room")
+		require.Equal(t, 1, volume.Len(), "there is no hurry while there is space")
 		for n := 1; err == nil; n++ {
 			err = write(n)
 		}

@@ -261,7 +261,7 @@ func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]
 	case res.Status == command.StaleEpoch || res.Status == command.NoSuchEmitter:
 		return nil, emit.ErrStaleEpoch
 	case res.Status != command.OK:
-		return nil, fmt.Errorf("%s refused: %s", c.Kind(), res.Status)
+		return nil, fmt.Errorf("%s rejected: %s", c.Kind(), res.Status)
 	}
 	return res.States, nil
 }

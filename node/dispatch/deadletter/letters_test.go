@@ -52,7 +52,7 @@ func TestAClaimIsReleasedAsStaleOnlyWhenItsReplayIsKnownToBeOver(t *testing.T) {
 	}
 	w.AfterPropose = func([]byte) error {
 		w.AfterPropose = nil
-		require.Equal(t, 2, claimed(), "the answer is under way")
+		require.Equal(t, 2, claimed(), "the response is under way")
 		return context.DeadlineExceeded
 	}
 	_, err := l.Claim(t.Context(), claim, seqs)
@@ -77,7 +77,7 @@ func TestAManualClaimNeedsItsIntentAndItsEpoch(t *testing.T) {
 	w.DeadLetters("n1", 1)
 	l := sourceOn(w)
 	_, err := l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}}, []uint64{1})
-	require.ErrorContains(t, err, "refused")
+	require.ErrorContains(t, err, "rejected")
 	w.Own(l.info, "n1")
 	_, err = l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
 	require.ErrorIs(t, err, emit.ErrStaleEpoch)

@@ -273,14 +273,14 @@ func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.
 		if errors.As(err, &call) && !call.Started {
 			return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
 		}
-		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" did not answer in time; check the id with penstock dlq show")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" did not respond in time; check the id with penstock dlq show")
 	}
 	var all []emit.ReplayStatus
 	if err := json.Unmarshal(answer, &all); err != nil {
-		return statusForAll(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; check the id with penstock dlq show")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
 	if _, err := emit.CountReplay(q.IDs, all); err != nil {
-		return statusForAll(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; check the id with penstock dlq show")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
 	return all
 }

@@ -70,7 +70,7 @@ func TestTheNextOwnerFindsTheSameStepsAfterEveryKindOfCut(t *testing.T) {
 			h.Put(h.channel)
 			h.start(command.JobStart{Force: true}, "e")
 		}, []uint64{2, 3, 4, 5, 5}},
-		"refused events": {func(h *harness) {
+		"rejected events": {func(h *harness) {
 			h.finished(maxRefused+2, delivery.Dead, 503)
 			h.addEmitter(spec.Emitter{Types: []string{"none"}})
 			h.start(command.JobStart{}, "other")

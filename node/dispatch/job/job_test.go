@@ -128,7 +128,7 @@ func TestRatePauseAndCancel(t *testing.T) {
 		time.Sleep(time.Minute)
 		seqs := slices.Sorted(slices.Values(h.seqs()))
 		require.InDelta(t, 200, len(seqs), 10)
-		require.Len(t, slices.Compact(slices.Clone(seqs)), len(seqs), "a pause repeats nothing")
+		require.Len(t, slices.Compact(slices.Clone(seqs)), len(seqs), "a pause redelivers nothing")
 		require.InDelta(t, len(seqs), h.job().Delivered, 16, "the cursor follows closely")
 		require.EqualValues(t, 300-h.openLetters(), h.job().Delivered)
 	})
@@ -186,7 +186,7 @@ func TestOwnerReadsEntriesThatItLacksFromAnotherMember(t *testing.T) {
 		h.log = lateLog{h.Log, h.positions[200].Index}
 		h.start(command.JobStart{FromLog: true}, "e")
 		h.runFor(time.Minute)
-		require.Zero(t, h.job().Gone, "a member that does not answer may have the entries")
+		require.Zero(t, h.job().Gone, "a member that does not respond may have the entries")
 		other := logread.NewClusterLog("n2", h.Log, h.Machine, h.Bed)
 		h.OnCall = func(_ string, body []byte) ([]byte, error) { return other.Serve(t.Context(), "n1", body) }
 		h.finish(200, 0, 0, 100)

@@ -84,7 +84,7 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 	case command.StaleEpoch, command.NoSuchEmitter:
 		return emit.ErrStaleEpoch
 	default:
-		return fmt.Errorf("outcomes refused: %v", result.Status)
+		return fmt.Errorf("outcomes rejected: %v", result.Status)
 	}
 }
 

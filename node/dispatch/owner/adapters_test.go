@@ -40,7 +40,7 @@ func TestTheNextOwnerLearnsAllThatWasReportedOfABatch(t *testing.T) {
 	stuck, _ := b.Machine.StuckAt(e.EmitterRef, 1)
 	require.Equal(t, []any{fsm.StateParked, head}, []any{stuck.State, stuck.Position})
 	require.Equal(t, batch, b.Machine.DeadLetters("", "", "")[0].BatchID)
-	require.Error(t, p.Propose(t.Context(), []emit.Outcome{{First: 3, Last: 3, Kind: delivery.Delivered, At: at}}), "a refusal is no commit")
+	require.Error(t, p.Propose(t.Context(), []emit.Outcome{{First: 3, Last: 3, Kind: delivery.Delivered, At: at}}), "a rejection is no commit")
 }
 
 func TestTheVolumeGetsEveryFieldOfADeadLetter(t *testing.T) {

@@ -73,7 +73,7 @@ func (g *RowGate) reserve(next *write) error {
 		}
 	}
 	if !use.Fits(next.letters*owners) && (use.Used > 0 || next.letters > g.maxOpen) {
-		return fmt.Errorf("channel %s has its share of the open dead letters, %d of %d: replay or discard its dead letters, or raise dead_letter.max_open",
+		return fmt.Errorf("channel %s has reached its quota of the open dead letters, %d of %d: replay or discard its dead letters, or raise dead_letter.max_open",
 			ch.Name, own.Letters, g.maxOpen)
 	}
 	g.written = append(g.written, next)
@@ -115,7 +115,7 @@ func (p *proposer) withinShare(outcomes []emit.Outcome) []emit.Outcome {
 		return false
 	})
 	if len(kept) < len(outcomes) && !p.overShare.Swap(true) {
-		p.deps.Logger.Warn("channel has its share of the rows for failed attempts; further batches are retried without one",
+		p.deps.Logger.Warn("channel has reached its quota of the rows for failed attempts; further batches are retried without one",
 			"channel", p.info.Channel, "emitter", p.info.Emitter, "rows", use.Own, "limit", use.Limit)
 	}
 	if use.Fits(use.Limit / 8) {

@@ -21,7 +21,7 @@ const (
 	methodAwait   = "queue.await"
 )
 
-var errMalformed = errors.New("malformed answer of the queue's owner")
+var errMalformed = errors.New("malformed response of the queue's owner")
 
 // answer has the results of all methods.
 type answer struct {

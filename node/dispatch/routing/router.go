@@ -201,7 +201,7 @@ func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) er
 		return err
 	}
 	if result.Status == command.Malformed { // any other refusal means that this node's state is behind
-		return fmt.Errorf("verdicts refused: %v", result.Status)
+		return fmt.Errorf("verdicts rejected: %v", result.Status)
 	}
 	for ctx.Err() == nil {
 		changed := r.deps.Machine.Changed()

@@ -112,7 +112,7 @@ func (r *rig) Propose(ctx context.Context, cmd []byte) ([]byte, error) {
 		return nil, err
 	}
 	answer, err := r.Bed.Propose(ctx, cmd)
-	return answer, errors.Join(err, r.step("answer"))
+	return answer, errors.Join(err, r.step("response"))
 }
 
 func (r *rig) Call(context.Context, string, string, []byte) ([]byte, error)         { return nil, broken() }
@@ -177,7 +177,7 @@ func batchOf(events ...*pluginv1.Event) *pluginv1.SourceBatch {
 }
 
 func TestFailureOfAnyStepNeitherLosesNorRepeatsARecord(t *testing.T) {
-	for step, restarts := range map[string]uint64{"open": 2, "read": 2, "ack": 2, "encode": 0, "propose": 0, "answer": 0} {
+	for step, restarts := range map[string]uint64{"open": 2, "read": 2, "ack": 2, "encode": 0, "propose": 0, "response": 0} {
 		withRig(t, func(r *rig) {
 			r.at(step, 2, broken)
 			got := r.run(time.Minute)[0]
@@ -190,7 +190,7 @@ func TestFailureOfAnyStepNeitherLosesNorRepeatsARecord(t *testing.T) {
 
 func TestBatchThatWasEncodedAheadIsEncodedAgainForANewSpec(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.at("answer", 1, func() error {
+		r.at("response", 1, func() error {
 			time.Sleep(time.Second) // the second batch is encoded meanwhile
 			r.put("in", "other")
 			return nil

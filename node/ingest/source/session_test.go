@@ -68,7 +68,7 @@ func TestThePlaceOfALargeRecordCommitsOnlyWithItsLastPart(t *testing.T) {
 		large.Records[0].Event.Data, large.Offsets = make([]byte, 2*recordBytes+1), []*pluginv1.Offset{{Partition: "p", Position: 5}}
 		s := r.play(large)
 		var moved []bool
-		r.at("answer", -1, func() error {
+		r.at("response", -1, func() error {
 			info, offsets, _ := r.Machine.ResumePoint(r.info().Index)
 			moved = append(moved, len(info.Checkpoint) > 0, len(offsets) > 0, len(s.acked) > 0)
 			return nil
@@ -87,7 +87,7 @@ func TestANewProcessResumesAtTheLastCheckpointAndAllOffsets(t *testing.T) {
 		s := r.play(first, onlyOffsets)
 		r.run(time.Second)
 		r.run(time.Second)
-		require.Len(r.t, s.acked, 2, "an empty answer gets no acknowledgement")
+		require.Len(r.t, s.acked, 2, "an empty response gets no acknowledgement")
 		require.Equal(r.t, onlyOffsets.Receipt, s.acked[1].Receipt)
 		require.Equal(r.t, "a", string(s.opened[1].Checkpoint), "a batch without a checkpoint keeps the old one")
 		require.Equal(r.t, commandOffsets(append(onlyOffsets.Offsets, first.Offsets...)), commandOffsets(s.opened[1].Offsets))
@@ -190,7 +190,7 @@ func (p *peers) Handle(_ string, f func(context.Context, string, []byte) ([]byte
 func (p *peers) Call(ctx context.Context, _, _ string, body []byte) ([]byte, error) {
 	if p.step("call") != nil {
 		loop.Sleep(ctx, time.Hour)
-		return nil, errors.New("no answer")
+		return nil, errors.New("no response")
 	}
 	return p.serve(ctx, "n2", body)
 }

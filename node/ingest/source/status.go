@@ -86,7 +86,7 @@ func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) ap
 	case info.Paused:
 		st.State = statePaused
 	case reported == nil:
-		st.State, st.Error = stateUnknown, "the owner does not answer"
+		st.State, st.Error = stateUnknown, "the owner does not respond"
 	default:
 		st.State = stateStarting
 	}

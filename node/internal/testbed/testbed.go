@@ -180,7 +180,7 @@ func (b *Bed) Send(channel string, ids ...string) command.RequestResult {
 // Emitter returns the named emitter as it is now.
 func (b *Bed) Emitter(channel, name string) fsm.EmitterInfo {
 	info, ok := b.Machine.Channel(channel)
-	require.True(b.T, ok, "there is no channel %q: was its spec refused?", channel)
+	require.True(b.T, ok, "there is no channel %q: was its spec rejected?", channel)
 	e, ok := b.Machine.EmitterNamed(info.Index, name)
 	require.True(b.T, ok)
 	return e

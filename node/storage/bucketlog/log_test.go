@@ -103,7 +103,7 @@ func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
 		time.Sleep(l.Writer.Tenure() - stalledAfter)
 		require.NoError(t, l.CheckWrite())
 		time.Sleep(time.Nanosecond)
-		require.ErrorIs(t, l.CheckWrite(), errAway, "an idle holder notices the outage")
+		require.ErrorIs(t, l.CheckWrite(), errAway, "an idle active node notices the outage")
 		require.ErrorIs(t, l.CheckLease(time.Millisecond), errAway)
 	})
 }

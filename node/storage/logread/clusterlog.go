@@ -87,7 +87,7 @@ func (l *ClusterLog) others() []cluster.Member {
 }
 
 // ErrUnanswered means that only a member that does not answer may have an entry.
-var ErrUnanswered = errors.New("this node lacks the entry, and a member that may have it does not answer")
+var ErrUnanswered = errors.New("this node lacks the entry, and a member that may have it does not respond")
 
 // GetLog implements Log. It returns a GoneError only if no member has the entry.
 func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
@@ -125,7 +125,7 @@ func (l *ClusterLog) ask(m cluster.Member, index uint64) ([]byte, error) {
 	defer cancel()
 	answer, err := l.members.Call(ctx, m.ID, entryMethod, binary.LittleEndian.AppendUint64(nil, index))
 	if err == nil && len(answer) < 8 {
-		err = fmt.Errorf("its answer has %d bytes, want at least 8", len(answer))
+		err = fmt.Errorf("its response has %d bytes, want at least 8", len(answer))
 	}
 	return answer, err
 }

@@ -156,10 +156,10 @@ func (f *Forecast) Backlogs(c fsm.ChannelInfo) map[string]Usage {
 
 var (
 	backlogDesc = prometheus.NewDesc("penstock_retention_backlog_ratio",
-		"Used share of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
-	heldDesc = prometheus.NewDesc("penstock_retention_held_ratio",
-		"Log held by undelivered events and dead letters, as a part of what one channel may hold. At 1, its new events are refused.", nil, nil)
-	shareDesc = prometheus.NewDesc("penstock_share_held_ratio",
+		"Used fraction of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
+	heldDesc = prometheus.NewDesc("penstock_retention_pinned_ratio",
+		"Log pinned by undelivered events and dead letters, as a part of what one channel may hold. At 1, its new events are rejected.", nil, nil)
+	shareDesc = prometheus.NewDesc("penstock_quota_used_ratio",
 		"Part of a shared resource that the channel holds: log, carried_ranges, dead_letters or retries. Absent at 0.", []string{"resource", "channel"}, nil)
 )
 

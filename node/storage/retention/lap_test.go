@@ -24,7 +24,7 @@ func TestABacklogLeavesALapItsSegments(t *testing.T) {
 	}
 	for segments, percent := range map[int64]int64{4: 50, 32: 50, 64: 50, 96: 66, 128: 75, 1000: 75} {
 		require.NoError(t, check(percent-2, segments), "%d segments", segments)
-		require.ErrorContains(t, check(percent+2, segments), "its share of the log", "%d segments", segments)
+		require.ErrorContains(t, check(percent+2, segments), "its quota of the log", "%d segments", segments)
 	}
 }
 
@@ -56,5 +56,5 @@ func TestALapFollowsWhileDeliveredEventsFillTheLastRoom(t *testing.T) {
 	s := l.log.Stats()
 	l.lapDone = s.Last
 	require.NotZero(t, l.lapStep(s))
-	require.False(t, l.lapMayFree(s, s.Last+1), "after a lap without requests, another would free nothing")
+	require.False(t, l.lapMayFree(s, s.Last+1), "after a pass without requests, another would free nothing")
 }

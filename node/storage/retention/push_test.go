@@ -102,7 +102,7 @@ func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
 	for range 10 {
 		round()
 	}
-	require.Equal(t, before, b.Applied(), "nothing is appended once there is room")
+	require.Equal(t, before, b.Applied(), "nothing is appended once there is space")
 }
 
 // The leader once rewrote a paused emitter's whole backlog every second. When space was short, it counted previously

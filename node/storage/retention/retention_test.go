@@ -280,7 +280,7 @@ func TestCarryKeepsToItsShare(t *testing.T) {
 	require.NoError(t, k.Round(context.Background()))
 	carried := b.Machine.CarriedTotal().Events
 	require.Positive(t, carried)
-	require.Less(t, carried, uint64(6), "one second's share")
+	require.Less(t, carried, uint64(6), "one second's allowance")
 	for range 10 {
 		require.NoError(t, k.Round(context.Background()))
 	}
@@ -297,7 +297,7 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 	l.stats.MaxBytes = 1 << 20
 	l.stats.RetainedBytes = 700 << 10
 	require.NoError(t, k.Round(context.Background()))
-	require.LessOrEqual(t, b.Machine.Horizon(), uint64(5), "there is room")
+	require.LessOrEqual(t, b.Machine.Horizon(), uint64(5), "there is space")
 	l.stats.RetainedBytes = 800 << 10
 	c.mayGo = 2
 	c.follows = true // each node looks after its own log
@@ -314,7 +314,7 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 	require.NoError(t, b.Log.(*testbed.MemLog).StoreLogs(nil))
 	b.Log.(*testbed.MemLog).DropBefore(b.Machine.Horizon())
 	require.NoError(t, k.Round(context.Background()))
-	require.Greater(t, b.Machine.Horizon(), applied/2, "a disk that is nearly full is short of room too")
+	require.Greater(t, b.Machine.Horizon(), applied/2, "a disk that is nearly full is short of space too")
 	require.LessOrEqual(t, b.Machine.Horizon(), b.Machine.Floor())
 }
 

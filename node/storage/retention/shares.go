@@ -81,14 +81,14 @@ func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 	}
 	switch needed := logUse(own, all, s.RetainedBytes, s); {
 	case !rangeUse(own, all).Fits(0):
-		return fmt.Errorf("channel %s has its share of the carried ranges, %d of %d; %s", ch.Name, own.Ranges, fsm.MaxCarriedSpans, remedy)
+		return fmt.Errorf("channel %s has reached its quota of the carried ranges, %d of %d; %s", ch.Name, own.Ranges, fsm.MaxCarriedSpans, remedy)
 	case !logShort:
 	case !needed.Fits(0):
-		return fmt.Errorf("channel %s has its share of the log, about %d of %d bytes; %s, or raise wal.max_bytes", ch.Name, needed.Own, limit, remedy)
+		return fmt.Errorf("channel %s has reached its quota of the log, about %d of %d bytes; %s, or raise wal.max_bytes", ch.Name, needed.Own, limit, remedy)
 	case !pinnedUse(own, all, s).Fits(0):
-		return fmt.Errorf("channel %s has its share of the log, because its oldest undelivered event keeps it from being freed; %s, or raise wal.max_bytes", ch.Name, remedy)
+		return fmt.Errorf("channel %s has reached its quota of the log, because its oldest undelivered event keeps it from being freed; %s, or raise wal.max_bytes", ch.Name, remedy)
 	case !lastRoomUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes):
-		return fmt.Errorf("channel %s has its share of the log, because it writes faster than the log is freed; repeat later, or raise wal.max_bytes", ch.Name)
+		return fmt.Errorf("channel %s has reached its quota of the log, because it writes faster than the log is freed; retry later, or raise wal.max_bytes", ch.Name)
 	}
 	return nil
 }

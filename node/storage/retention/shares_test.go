@@ -70,10 +70,10 @@ func TestBacklogsLeaveRoomInTheLogForAnotherChannel(t *testing.T) {
 	for _, name := range []string{"evil", "evil2", "evil3", "honest"} {
 		l.Put(channel(name, time.Hour, 1))
 	}
-	require.Regexp(t, "channel evil has its share of the log.*discard.*wal.max_bytes", l.fill("evil"))
+	require.Regexp(t, "channel evil has reached its quota of the log.*discard.*wal.max_bytes", l.fill("evil"))
 	require.InEpsilon(t, l.MaxBytes/4*3, l.log.SizeFrom(1), 0.1, "a lone channel")
-	require.ErrorContains(t, l.fill("evil2"), "share")
-	require.ErrorContains(t, l.fill("evil3"), "share")
+	require.ErrorContains(t, l.fill("evil2"), "quota")
+	require.ErrorContains(t, l.fill("evil3"), "quota")
 	require.NoError(t, l.offer("honest"))
 }
 
@@ -143,7 +143,7 @@ func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 		}
 		b.Commit(carry)
 	}
-	require.ErrorContains(t, CheckShare(b.Machine, roomy, evil, Demand{}), "channel evil has its share of the carried ranges")
+	require.ErrorContains(t, CheckShare(b.Machine, roomy, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
 	require.NoError(t, CheckShare(b.Machine, roomy, honest, Demand{}))
 }
 
@@ -170,7 +170,7 @@ func TestDropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
 			return nil
 		}
 		require.NoError(t, k.Round(t.Context()))
-		require.Empty(t, dropped, "there is room")
+		require.Empty(t, dropped, "there is space")
 		limit(k, l)
 		require.NoError(t, k.Round(t.Context()))
 		require.Len(t, dropped, 840/8, cause)

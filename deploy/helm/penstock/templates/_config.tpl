@@ -47,15 +47,15 @@ drain: {{ .Values.drainSeconds }}s
 {{- range $section, $settings := $fixed }}
   {{- range $key := concat (keys $settings) (get $perPod $section | default list) }}
     {{- if hasKey (get $own $section | default dict) $key }}
-      {{- fail (printf "config.%s.%s is refused, because the chart sets it to match its claims, Secrets and Services" $section $key) }}
+      {{- fail (printf "config.%s.%s is rejected, because the chart sets it to match its claims, Secrets and Services" $section $key) }}
     {{- end }}
   {{- end }}
 {{- end }}
 {{- if hasKey $own "drain" }}
-  {{- fail "config.drain is refused: set drainSeconds, which also sets the pods' grace period" }}
+  {{- fail "config.drain is rejected: set drainSeconds, which also sets the pods' grace period" }}
 {{- end }}
 {{- if hasKey $own "drain_delay" }}
-  {{- fail "config.drain_delay is refused: set drainDelaySeconds, which also sets the pods' grace period" }}
+  {{- fail "config.drain_delay is rejected: set drainDelaySeconds, which also sets the pods' grace period" }}
 {{- end }}
 {{- mergeOverwrite (include "penstock.defaultConfig" . | fromYaml) $own $fixed | toYaml }}
 {{- end }}

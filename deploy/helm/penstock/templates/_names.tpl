@@ -28,7 +28,7 @@ app.kubernetes.io/component: node
 {{- $own := set (include "penstock.labels" (first .) | fromYaml) "app.kubernetes.io/component" (last .) }}
 {{- range $key, $value := (first .).Values.podLabels }}
 {{- if hasKey $own $key }}
-{{- fail (printf "podLabels: %s is refused, because the chart selects its pods by it" $key) }}
+{{- fail (printf "podLabels: %s is rejected, because the chart selects its pods by it" $key) }}
 {{- end }}
 {{- $_ := set $own $key $value }}
 {{- end }}

@@ -17,7 +17,7 @@ penstock/config: |
 - {name: PENSTOCK_CA, value: /etc/penstock/tls/ca.pem}
 {{- range .Values.env }}
 {{- if hasPrefix "PENSTOCK_" .name }}
-{{- fail (printf "env: %s is refused, because it would override the chart's settings; use the value config" .name) }}
+{{- fail (printf "env: %s is rejected, because it would override the chart's settings; use the value config" .name) }}
 {{- end }}
 - {{ toJson . }}
 {{- end }}

@@ -24,7 +24,7 @@ securityContext:
 {{/* Takes one entry of the value "storage". Returns the spec of its claim. */}}
 {{- define "penstock.claim" -}}
 {{- if hasKey . "existingClaim" }}
-{{- fail "storage: existingClaim is refused, because all replicas would share that claim" }}
+{{- fail "storage: existingClaim is rejected, because all replicas would share that claim" }}
 {{- end }}
 {{- if not (has .accessMode (list "ReadWriteOnce" "ReadWriteOncePod")) }}
 {{- fail (printf "storage: accessMode %s: want ReadWriteOnce or ReadWriteOncePod, because nodes must not share a volume" .accessMode) }}
