@@ -86,19 +86,19 @@ func (c *Client) DeadLetter(ctx context.Context, id string) (json.RawMessage, er
 }
 
 // Replay replays 1 to 50 dead letters. After an Unknown error, look up the ids instead of repeating the call.
-func (c *Client) Replay(ctx context.Context, r apitype.ActRequest) (apitype.ActResult, error) {
+func (c *Client) Replay(ctx context.Context, r apitype.ActionRequest) (apitype.ActionResult, error) {
 	return c.act(ctx, path("dlq", "replay"), r)
 }
 
 // Discard gives up 1 to 50 dead letters.
-func (c *Client) Discard(ctx context.Context, r apitype.ActRequest) (apitype.ActResult, error) {
+func (c *Client) Discard(ctx context.Context, r apitype.ActionRequest) (apitype.ActionResult, error) {
 	return c.act(ctx, path("dlq", "discard"), r)
 }
 
-func (c *Client) act(ctx context.Context, p string, r apitype.ActRequest) (apitype.ActResult, error) {
+func (c *Client) act(ctx context.Context, p string, r apitype.ActionRequest) (apitype.ActionResult, error) {
 	// The node's deadline expires first, so that its answer can list the ids with an unknown outcome.
 	q := url.Values{"timeout": {(c.timeout * 8 / 10).Round(time.Millisecond).String()}}
-	var out apitype.ActResult
+	var out apitype.ActionResult
 	err := c.change(ctx, http.MethodPost, p, q, r, &out)
 	if err == nil && len(out.Results) != len(r.IDs) {
 		return out, fmt.Errorf("the response has %d statuses for %d ids", len(out.Results), len(r.IDs))

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 )
 
 // room returns ErrFull if n more bytes of a channel do not fit, even after checking for deleted files and compacting.
@@ -33,9 +33,9 @@ func (v *Volume) room(channel string, n int64) error {
 func (v *Volume) over(channel string, n int64) string {
 	own, file := v.bytesOf(channel), v.cfg.SegmentBytes
 	// A sealed file counts as a full one, because it takes no more records.
-	files := share.Use{Limit: int64(v.cfg.MaxFiles) * file, Used: int64(len(v.sealed))*file + v.active.size, Own: own}
+	files := fairshare.Use{Limit: int64(v.cfg.MaxFiles) * file, Used: int64(len(v.sealed))*file + v.active.size, Own: own}
 	switch {
-	case !(share.Use{Limit: v.cfg.MaxBytes, Used: v.bytes(), Own: own}).Fits(n):
+	case !(fairshare.Use{Limit: v.cfg.MaxBytes, Used: v.bytes(), Own: own}).Fits(n):
 		return "max_bytes"
 	case !files.Fits(min(n, file)): // one append never starts two files
 		return "max_files"

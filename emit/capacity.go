@@ -3,13 +3,13 @@ package emit
 import (
 	"sync"
 
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 )
 
 // Capacity bounds the unresolved batches that all Runs of a node track. Each takes about 500 bytes, without its payload.
 // A Run has ownCapacity batches of its own, and reserves the rest in steps. It is safe for concurrent use.
 //
-// Channels divide it by the quotas of package share. The second half is only for Runs that must get past failing events.
+// Channels divide it by the quotas of package fairshare. The second half is only for Runs that must get past failing events.
 type Capacity struct {
 	size int
 
@@ -33,7 +33,7 @@ func NewCapacity(size int) *Capacity { return &Capacity{size: size, byChannel: m
 func (c *Capacity) reserve(channel string, pastFailures bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	use := share.Use{Limit: int64(c.size), Used: int64(c.reserved), Own: int64(c.byChannel[channel])}
+	use := fairshare.Use{Limit: int64(c.size), Used: int64(c.reserved), Own: int64(c.byChannel[channel])}
 	if !use.Fits(capacityStep) || !pastFailures && c.reserved+capacityStep > c.size/2 {
 		return false
 	}

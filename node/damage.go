@@ -21,7 +21,7 @@ func scrubEvery(d spec.Duration) time.Duration {
 // act queues one of this node's own actions for the audit trail. The process log has it in any case.
 func (n *Node) act(action, detail string) {
 	select {
-	case n.acts <- audit.Act{Actor: "node " + n.cfg.Node.ID, Action: action, Reason: detail}:
+	case n.acts <- audit.Action{Actor: "node " + n.cfg.Node.ID, Name: action, Reason: detail}:
 	default:
 	}
 }

@@ -86,7 +86,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 			return string(b)
 		}
 
-		// Refused, and on record.
+		// Rejected, and on record.
 		status, out = r.do(http.MethodPost, "/v1/dlq/replay", `{"ids":`+list(make([]string, 51)...)+`}`)
 		require.Equal(t, 400, status, out)
 		status, _ = r.do(http.MethodPost, "/v1/dlq/discard", `{"ids":`+list(ids[0])+`}`)

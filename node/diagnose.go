@@ -17,9 +17,9 @@ func (n *Node) openDiagnosis() {
 	})
 	n.sampler = &history.Sampler{
 		Rings: new(history.Rings), Machine: n.machine, Now: n.cluster.Now, Statuses: n.runners.Statuses,
-		Current: func() bool { return n.cluster.Status().Ready && n.cluster.Lease().Valid() },
-		HasRoom: func() bool { return !n.wal.Stats().LowWater },
-		FS:      n.storage.Dir.FS, Path: n.storage.Dir.Join("history.gz"), Logger: n.log,
+		Current:  func() bool { return n.cluster.Status().Ready && n.cluster.Lease().Valid() },
+		HasSpace: func() bool { return !n.wal.Stats().LowWater },
+		FS:       n.storage.Dir.FS, Path: n.storage.Dir.Join("history.gz"), Logger: n.log,
 	}
 	n.diagnosis = diagnose.New(diagnose.Deps{
 		NodeID: n.cfg.MemberID(), Name: n.cfg.Node.ID, Cluster: n.cluster, Machine: n.machine, Runners: n.runners,

@@ -106,8 +106,8 @@ type Node struct {
 	cores       *cores.Cores // for the heavy work of the API and of sources
 	ingest      *ingest.Service
 	api         *api.API
-	acts        chan audit.Act // this node's own actions, for the audit trail
-	removed     chan error     // what the cluster says when this node is no longer a member
+	acts        chan audit.Action // this node's own actions, for the audit trail
+	removed     chan error        // what the cluster says when this node is no longer a member
 }
 
 // open opens all parts. If one fails, it closes the others. A standby stays in here until it takes over or ctx ends.
@@ -115,7 +115,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	n = &Node{
 		cfg: cfg, running: cfg, opts: opts, log: opts.Logger,
 		storage: storage.New(cfg, opts.Host, opts.Logger, opts.Fatal), registry: telemetry.NewRegistry(),
-		removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{}),
+		removed: make(chan error, 1), acts: make(chan audit.Action, 4), leaving: make(chan struct{}),
 	}
 	n.home = storage.NewHome(n.storage, n.registry, n.startStandby)
 	defer func() {

@@ -123,7 +123,7 @@ func TestAFailingEventBecomesADeadLetterAndAReplayBringsItOnlyToItsQueue(t *test
 			require.Equal(t, "received by everything; leased for 1s, and the lease ran out", d.Failures[1].Error)
 			return d
 		}
-		q.operate("dlq/replay", apitype.ActRequest{IDs: []string{story("dead").DeadLetterID}})
+		q.operate("dlq/replay", apitype.ActionRequest{IDs: []string{story("dead").DeadLetterID}})
 		require.Contains(t, story("delivered").Next, "as a copy")
 		again := q.gets(30, m.Body)[0]
 		require.Equal(t, m.MessageID, again.MessageID)
@@ -151,7 +151,7 @@ func TestAParkedKeyWaitsForAnOperatorAlsoAfterARestart(t *testing.T) {
 		q.restart(0)
 		q.gets(0, "a1")
 		require.EqualValues(t, 1, q.ledger("c")[0].Parked)
-		q.operate("dlq/discard", apitype.ActRequest{IDs: []string{q.explain(m.MessageID).DeadLetterID}, Reason: "hopeless"})
+		q.operate("dlq/discard", apitype.ActionRequest{IDs: []string{q.explain(m.MessageID).DeadLetterID}, Reason: "hopeless"})
 		time.Sleep(time.Second)
 		q.gets(1, "a2")
 	})

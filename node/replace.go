@@ -17,7 +17,7 @@ func (n *Node) replaceLostVoters(ctx context.Context) {
 }
 
 func (n *Node) auditReplacement(ctx context.Context, node, reason string, do func() error) error {
-	act := audit.Act{Actor: "node " + n.cfg.Node.ID, Action: "cluster.replace", Reason: reason, Targets: []string{node}}
+	act := audit.Action{Actor: "node " + n.cfg.Node.ID, Name: "cluster.replace", Reason: reason, Targets: []string{node}}
 	var failed error
 	err := n.audit.Do(ctx, act, func([16]byte) (result, detail string) {
 		if failed = do(); failed != nil {

@@ -54,7 +54,7 @@ func (s *standby) Waiting(h bucket.Head) {
 	if h.Epoch == s.epoch {
 		return
 	}
-	s.api.SetHolder(h.Holder.Node, h.Holder.Address, h.Holder == bucket.Holder{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()})
+	s.api.SetActiveNode(h.Holder.Node, h.Holder.Address, h.Holder == bucket.Holder{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()})
 	s.node.log.Info("this node is a standby", "active_node", h.Holder.Node, "active_http", h.Holder.Address, "epoch", h.Epoch)
 	if s.epoch == 0 {
 		s.node.opts.Standby()

@@ -13,13 +13,13 @@ type Caller struct {
 	// operator and admin to callers on loopback.
 	OpenNode bool `json:"open_node"`
 	// Roles has the roles in effect. So it has viewer for an operator or an admin, and lacks a denied role.
-	Roles     []HeldRole `json:"roles"`
-	ExpiresAt string     `json:"expires_at,omitempty"` // empty if the credential does not expire
+	Roles     []GrantedRole `json:"roles"`
+	ExpiresAt string        `json:"expires_at,omitempty"` // empty if the credential does not expire
 }
 
-// HeldRole is one role of a caller. The roles producer and consumer apply to the channels that match a pattern in
+// GrantedRole is one role of a caller. The roles producer and consumer apply to the channels that match a pattern in
 // Channels and none in Except. A pattern is a name, or a prefix followed by *. The other roles have no patterns.
-type HeldRole struct {
+type GrantedRole struct {
 	Role     string   `json:"role"`
 	Channels []string `json:"channels,omitempty"`
 	Except   []string `json:"except,omitempty"`
@@ -32,7 +32,7 @@ func (c Caller) Has(role, channel string) bool {
 		prefix, open := strings.CutSuffix(pattern, "*")
 		return pattern == channel || open && strings.HasPrefix(channel, prefix)
 	}
-	return slices.ContainsFunc(c.Roles, func(r HeldRole) bool {
+	return slices.ContainsFunc(c.Roles, func(r GrantedRole) bool {
 		denied := slices.ContainsFunc(r.Except, matches) || channel == "" && len(r.Except) > 0
 		return r.Role == role && !denied && (len(r.Channels) == 0 || slices.ContainsFunc(r.Channels, matches))
 	})

@@ -57,8 +57,8 @@ type DeadLetterPage struct {
 	Truncated   bool         `json:"truncated"`
 }
 
-// ActRequest asks for a replay or a discard of 1 to 50 dead letters.
-type ActRequest struct {
+// ActionRequest asks for a replay or a discard of 1 to 50 dead letters.
+type ActionRequest struct {
 	IDs    []string `json:"ids"`
 	Reason string   `json:"reason,omitempty"`  // required for a discard
 	Force  bool     `json:"force,omitempty"`   // replay: poison too
@@ -69,17 +69,17 @@ type ActRequest struct {
 	IgnoreFilter bool `json:"ignore_filter,omitempty"`
 }
 
-// ActResult is the answer to a replay or a discard.
-type ActResult struct {
+// ActionResult is the answer to a replay or a discard.
+type ActionResult struct {
 	Intent    string         `json:"intent,omitempty"` // the id of the audit record
 	RequestID string         `json:"request_id"`
 	Counts    map[string]int `json:"counts"` // by status
-	Results   []ActStatus    `json:"results"`
+	Results   []ActionStatus `json:"results"`
 	Warnings  []string       `json:"warnings,omitempty"`
 }
 
-// ActStatus is the outcome for one id.
-type ActStatus struct {
+// ActionStatus is the outcome for one id.
+type ActionStatus struct {
 	ID     string `json:"id"`
 	Status string `json:"status"`
 	Detail string `json:"detail,omitempty"`

@@ -9,7 +9,7 @@ const (
 	EmitterSlowed  = "slowed"  // the destination limits the rate
 	EmitterParked  = "parked"  // order keys wait for an operator
 	EmitterDown    = "down"    // every request fails
-	EmitterHeld    = "blocked" // Penstock itself cannot go on
+	EmitterBlocked = "blocked" // Penstock itself cannot go on
 	EmitterPaused  = "paused"
 	EmitterUnknown = "unknown" // it is starting, or its owner does not answer
 )

@@ -3,13 +3,13 @@ package peer
 import (
 	"sync"
 
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 )
 
 // Slots bounds the requests in progress, by their number or their bytes. It refuses instead of waiting.
 //
 // Requests for clients and the nodes' own requests each have the whole limit, so no client can keep a node from
-// committing its outcomes. Within each, the holders have shares (package share). It is safe for concurrent use.
+// committing its outcomes. Within each, the holders have shares (package fairshare). It is safe for concurrent use.
 type Slots struct {
 	limit int64
 
@@ -37,7 +37,7 @@ func (s *Slots) Enter(amount int64, node string, holders []string) (leave func()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, h := range holders {
-		if !(share.Use{Limit: s.limit, Used: of.used, Own: of.held[h]}).Fits(amount) {
+		if !(fairshare.Use{Limit: s.limit, Used: of.used, Own: of.held[h]}).Fits(amount) {
 			return nil, false
 		}
 	}

@@ -21,7 +21,7 @@ const (
 
 // idAct is a replay or a discard by id.
 type idAct struct {
-	do   func(*client.Client, context.Context, apitype.ActRequest) (apitype.ActResult, error)
+	do   func(*client.Client, context.Context, apitype.ActionRequest) (apitype.ActionResult, error)
 	good []string // the statuses that are no failure
 	// stops are the statuses after which no further request is made. A node keeps the order of a key only within one.
 	stops []string
@@ -37,11 +37,11 @@ var (
 
 // actResults joins the answers to several requests. Intent and RequestID are those of the first.
 type actResults struct {
-	apitype.ActResult
+	apitype.ActionResult
 	MoreIntents []string `json:"more_intents,omitempty"`
 }
 
-func (r *actResults) add(part apitype.ActResult) {
+func (r *actResults) add(part apitype.ActionResult) {
 	if r.Counts == nil {
 		r.Intent = part.Intent
 		r.RequestID = part.RequestID
@@ -68,7 +68,7 @@ func (r *actResults) count(statuses ...string) (n int) {
 }
 
 // act fails if any id failed, with exitUnknown if any outcome is unknown.
-func (a *app) act(ctx context.Context, act idAct, ids []string, r apitype.ActRequest) error {
+func (a *app) act(ctx context.Context, act idAct, ids []string, r apitype.ActionRequest) error {
 	var all actResults
 	failed := a.connected(func(c *client.Client) error { return act.run(ctx, c, ids, r, &all, a.progress()) })
 	if len(all.Results) == 0 {
@@ -95,7 +95,7 @@ func (a *app) act(ctx context.Context, act idAct, ids []string, r apitype.ActReq
 }
 
 // run makes the requests one after the other, in the order of the ids.
-func (act idAct) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActRequest, all *actResults, bar *progress) error {
+func (act idAct) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActionRequest, all *actResults, bar *progress) error {
 	defer bar.end()
 	for r.IDs = range slices.Chunk(ids, idsPerRequest) {
 		if !r.DryRun && all.count(act.stops...) > 0 {
@@ -114,8 +114,8 @@ func (act idAct) run(ctx context.Context, c *client.Client, ids []string, r apit
 	return nil
 }
 
-func notSent(ids []string) apitype.ActResult {
-	return apitype.ActResult{Counts: map[string]int{"failed": len(ids)}, Results: each(ids, func(id string) apitype.ActStatus {
-		return apitype.ActStatus{ID: id, Status: "failed", Detail: "not sent, because an earlier id was not delivered and may have the same key"}
+func notSent(ids []string) apitype.ActionResult {
+	return apitype.ActionResult{Counts: map[string]int{"failed": len(ids)}, Results: each(ids, func(id string) apitype.ActionStatus {
+		return apitype.ActionStatus{ID: id, Status: "failed", Detail: "not sent, because an earlier id was not delivered and may have the same key"}
 	})}
 }

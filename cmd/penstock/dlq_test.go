@@ -103,12 +103,12 @@ func TestShowPrintsADeadLetterAsText(t *testing.T) {
 func byID(t *testing.T, status, bad string) (f *fake, requests chan []string) {
 	requests = make(chan []string, 10)
 	return serving(t, func(w http.ResponseWriter, r *http.Request) {
-		var in apitype.ActRequest
+		var in apitype.ActionRequest
 		_ = json.NewDecoder(r.Body).Decode(&in)
 		requests <- in.IDs
-		out := apitype.ActResult{Counts: map[string]int{}}
+		out := apitype.ActionResult{Counts: map[string]int{}}
 		for _, id := range in.IDs {
-			s := apitype.ActStatus{ID: id, Status: status}
+			s := apitype.ActionStatus{ID: id, Status: status}
 			if id == bad {
 				s.Status = "failed"
 			}

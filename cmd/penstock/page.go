@@ -28,7 +28,7 @@ var tints = map[string]tint{
 	apitype.Critical: red, apitype.Warning: yellow,
 	apitype.NodeReady: green, apitype.NodeNotReady: yellow, apitype.NodeSilent: red,
 	apitype.EmitterOK: green, apitype.EmitterFailing: yellow, apitype.EmitterSlowed: yellow, apitype.EmitterPaused: yellow,
-	apitype.EmitterUnknown: yellow, apitype.EmitterParked: red, apitype.EmitterDown: red, apitype.EmitterHeld: red,
+	apitype.EmitterUnknown: yellow, apitype.EmitterParked: red, apitype.EmitterDown: red, apitype.EmitterBlocked: red,
 	"dead": red, "poison": yellow, "retrying": yellow,
 }
 

@@ -79,7 +79,7 @@ No job sends parked events. --state parked retries their emitter instead, as "em
 		if len(ids) == 0 {
 			return s.replaySelected(cmd.Context())
 		}
-		r := apitype.ActRequest{
+		r := apitype.ActionRequest{
 			Reason: s.req.Reason, Force: s.req.Force, IgnoreFilter: s.req.IgnoreFilter, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes,
 		}
 		if s.req != (apitype.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, IgnoreFilter: r.IgnoreFilter, To: r.To}) {

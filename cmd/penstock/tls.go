@@ -141,8 +141,8 @@ func (f *issueFlags) previousHosts(id certs.Identity) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("will not replace %s: %w", f.dir.Key(id.Name), err)
 	}
-	if old[0].Holder != id.String() {
-		return nil, fmt.Errorf("will not replace %s: it is for %q, not for %q", old[0].File, old[0].Holder, id)
+	if old[0].Subject != id.String() {
+		return nil, fmt.Errorf("will not replace %s: it is for %q, not for %q", old[0].File, old[0].Subject, id)
 	}
 	return old[0].Hosts, nil
 }
@@ -170,7 +170,7 @@ func (a *app) tlsShow() *cobra.Command {
 
 type certificateInfo struct {
 	File    string    `json:"file"`
-	Holder  string    `json:"subject"` // the Penstock identity, or else the common name
+	Subject string    `json:"subject"` // the Penstock identity, or else the common name
 	Hosts   []string  `json:"hosts,omitempty"`
 	Issuer  string    `json:"issuer"`
 	Serial  string    `json:"serial"`
@@ -185,11 +185,11 @@ func describeCertificates(files ...string) (infos []certificateInfo, err error) 
 		}
 		for _, cert := range list {
 			info := certificateInfo{
-				File: file, Holder: cert.Subject.CommonName, Hosts: cert.DNSNames, Issuer: cert.Issuer.CommonName,
+				File: file, Subject: cert.Subject.CommonName, Hosts: cert.DNSNames, Issuer: cert.Issuer.CommonName,
 				Serial: cert.SerialNumber.Text(16), Expires: cert.NotAfter,
 			}
 			if id, err := certs.IdentityOf(cert); err == nil {
-				info.Holder = id.String()
+				info.Subject = id.String()
 			}
 			for _, ip := range cert.IPAddresses {
 				info.Hosts = append(info.Hosts, ip.String())
@@ -212,7 +212,7 @@ func (a *app) printCertificates(files []string) error {
 			if time.Now().After(i.Expires) {
 				expires += " (expired)"
 			}
-			row(w, i.File, i.Holder, strings.Join(i.Hosts, ","), i.Issuer, expires)
+			row(w, i.File, i.Subject, strings.Join(i.Hosts, ","), i.Issuer, expires)
 		}
 	})
 }

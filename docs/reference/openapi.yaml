@@ -2267,14 +2267,14 @@ paths:
                 - 80ea543e87d069daa177e0d2d3f671f4
               reason: a test order
             schema:
-              $ref: '#/components/schemas/ActRequest'
+              $ref: '#/components/schemas/ActionRequest'
         required: true
       responses:
         "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ActResult'
+                $ref: '#/components/schemas/ActionResult'
           description: Success.
           headers:
             X-Request-Id:
@@ -2587,14 +2587,14 @@ paths:
                 - 80ea543e87d069daa177e0d2d3f671f4
               reason: the destination is fixed
             schema:
-              $ref: '#/components/schemas/ActRequest'
+              $ref: '#/components/schemas/ActionRequest'
         required: true
       responses:
         "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ActResult'
+                $ref: '#/components/schemas/ActionResult'
           description: Success.
           headers:
             X-Request-Id:
@@ -4226,9 +4226,9 @@ components:
         X-Request-Id:
           $ref: '#/components/headers/X-Request-Id'
   schemas:
-    ActRequest:
+    ActionRequest:
       additionalProperties: false
-      description: ActRequest asks for a replay or a discard of 1 to 50 dead letters.
+      description: ActionRequest asks for a replay or a discard of 1 to 50 dead letters.
       properties:
         copy:
           description: 'replay: with To, the dead letters stay open'
@@ -4261,8 +4261,8 @@ components:
       required:
         - ids
       type: object
-    ActResult:
-      description: ActResult is the answer to a replay or a discard.
+    ActionResult:
+      description: ActionResult is the answer to a replay or a discard.
       properties:
         counts:
           additionalProperties:
@@ -4278,7 +4278,7 @@ components:
           type: string
         results:
           items:
-            $ref: '#/components/schemas/ActStatus'
+            $ref: '#/components/schemas/ActionStatus'
           type: array
         warnings:
           items:
@@ -4289,8 +4289,8 @@ components:
         - counts
         - results
       type: object
-    ActStatus:
-      description: ActStatus is the outcome for one id.
+    ActionStatus:
+      description: ActionStatus is the outcome for one id.
       properties:
         detail:
           type: string
@@ -4464,7 +4464,7 @@ components:
         roles:
           description: Roles has the roles in effect. So it has viewer for an operator or an admin, and lacks a denied role.
           items:
-            $ref: '#/components/schemas/HeldRole'
+            $ref: '#/components/schemas/GrantedRole'
           type: array
       required:
         - name
@@ -5677,6 +5677,29 @@ components:
         - source
         - skip
       type: object
+    GrantedRole:
+      description: GrantedRole is one role of a caller. The roles producer and consumer apply to the channels that match a pattern in Channels and none in Except. A pattern is a name, or a prefix followed by *. The other roles have no patterns.
+      properties:
+        channels:
+          items:
+            type: string
+          type: array
+        except:
+          items:
+            type: string
+          type: array
+        role:
+          enum:
+            - producer
+            - consumer
+            - worker
+            - viewer
+            - operator
+            - admin
+          type: string
+      required:
+        - role
+      type: object
     Group:
       description: Group counts the events that failed at one emitter for one cause.
       properties:
@@ -5774,29 +5797,6 @@ components:
       required:
         - node_id
         - status
-      type: object
-    HeldRole:
-      description: HeldRole is one role of a caller. The roles producer and consumer apply to the channels that match a pattern in Channels and none in Except. A pattern is a name, or a prefix followed by *. The other roles have no patterns.
-      properties:
-        channels:
-          items:
-            type: string
-          type: array
-        except:
-          items:
-            type: string
-          type: array
-        role:
-          enum:
-            - producer
-            - consumer
-            - worker
-            - viewer
-            - operator
-            - admin
-          type: string
-      required:
-        - role
       type: object
     History:
       description: 'History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no node that answered has watched it.'

@@ -1,6 +1,6 @@
 // Package semaphore shares a fixed number of slots fairly among named owners, such as callers or channels.
 //
-// It is for work that waits for its turn. For a resource that rejects instead of waiting, see package share.
+// It is for work that waits for its turn. For a resource that rejects instead of waiting, see package fairshare.
 package semaphore
 
 import (

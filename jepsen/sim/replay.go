@@ -48,7 +48,7 @@ func (a *act) receiver() (name, to string) {
 }
 
 // settle notes the end of a request about dead letters.
-func (a *act) settle(record *history.Act, result apitype.ActResult, err error, state string) {
+func (a *act) settle(record *history.Act, result apitype.ActionResult, err error, state string) {
 	if !errors.Is(err, errUnknown) && result.Counts["unknown"] == 0 {
 		record.To = a.clock.Now()
 	}
@@ -69,11 +69,11 @@ func replayByID(a *act) {
 	if ids == nil {
 		return
 	}
-	record, request := a.record(history.Replay), apitype.ActRequest{IDs: ids, Reason: a.reason(), Force: !a.oneIn(4)}
+	record, request := a.record(history.Replay), apitype.ActionRequest{IDs: ids, Reason: a.reason(), Force: !a.oneIn(4)}
 	record.Receiver, request.To = a.receiver()
 	request.Copy = request.To != "" && a.oneIn(2)
 	record.Force, record.Closes = request.Force, request.To != "" && !request.Copy
-	var result apitype.ActResult
+	var result apitype.ActionResult
 	err := a.post(a.ctx, "/v1/dlq/replay", request, &result)
 	a.settle(record, result, err, state)
 }
@@ -85,8 +85,8 @@ func discard(a *act) {
 	}
 	record := a.record(history.Discard)
 	record.Events = events
-	var result apitype.ActResult
-	err := a.post(a.ctx, "/v1/dlq/discard", apitype.ActRequest{IDs: ids, Reason: a.reason()}, &result)
+	var result apitype.ActionResult
+	err := a.post(a.ctx, "/v1/dlq/discard", apitype.ActionRequest{IDs: ids, Reason: a.reason()}, &result)
 	a.settle(record, result, err, state)
 }
 
@@ -118,7 +118,7 @@ func (a *act) runJob(record *history.Act, request apitype.JobRequest) {
 	request.Rate = pick(a.dice, "", "100/s", slow, slow)
 	var job history.Job
 	if err := a.post(a.ctx, "/v1/jobs", request, &job); err != nil {
-		a.settle(record, apitype.ActResult{}, err, "")
+		a.settle(record, apitype.ActionResult{}, err, "")
 		return
 	}
 	record.Job, record.Reason = &job, a.reason()

@@ -10,10 +10,10 @@ import (
 type credential string
 
 const (
-	anonymous   credential = ""
-	staticToken credential = "token"
-	oidcToken   credential = "oidc"
-	certificate credential = "cert"
+	noCredential credential = ""
+	staticToken  credential = "token"
+	oidcToken    credential = "oidc"
+	certificate  credential = "cert"
 )
 
 // claims are the verified attributes of an OIDC token or a certificate. They are shared and never modified.

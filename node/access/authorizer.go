@@ -121,7 +121,7 @@ func (g *Authorizer) resolve(a Actor) (Actor, error) {
 	switch {
 	case a.rights != nil:
 		return a, nil
-	case a.via == anonymous:
+	case a.via == noCredential:
 		return a, ErrUnknown
 	case a.via == staticToken:
 		return a, fmt.Errorf("%w: %s is not known here", ErrUnknown, a.describe())

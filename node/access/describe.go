@@ -10,12 +10,12 @@ import (
 
 // Describe tells an actor who it is and what it may do. Identify must have accepted the actor.
 func (g *Authorizer) Describe(a Actor) apitype.Caller {
-	out := apitype.Caller{Name: a.Name, Credential: cmp.Or(string(a.via), "none"), OpenNode: !g.Enabled(), Roles: []apitype.HeldRole{}}
+	out := apitype.Caller{Name: a.Name, Credential: cmp.Or(string(a.via), "none"), OpenNode: !g.Enabled(), Roles: []apitype.GrantedRole{}}
 	if !a.expires.IsZero() {
 		out.ExpiresAt = a.expires.UTC().Format(time.RFC3339)
 	}
 	for _, role := range Roles {
-		held := apitype.HeldRole{Role: string(role)}
+		held := apitype.GrantedRole{Role: string(role)}
 		switch {
 		case role.perChannel() && out.OpenNode:
 			held.Channels = []string{"*"}

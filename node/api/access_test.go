@@ -45,21 +45,21 @@ func (tr *trail) take() []string {
 	return out
 }
 
-func (tr *trail) Do(_ context.Context, act audit.Act, do func([16]byte) (string, string)) error {
+func (tr *trail) Do(_ context.Context, act audit.Action, do func([16]byte) (string, string)) error {
 	if tr.fail != nil {
 		return tr.fail
 	}
 	outcome, detail := do([16]byte{1})
 	kind, _, _ := strings.Cut(detail, ":")
-	tr.add("%s %s %v %s %s", act.Actor, act.Action, act.Targets, outcome, kind)
+	tr.add("%s %s %v %s %s", act.Actor, act.Name, act.Targets, outcome, kind)
 	if act.Reason != "" {
 		tr.add("%s, %s", act.Reason, detail)
 	}
 	return nil
 }
 
-func (tr *trail) Reject(_ context.Context, act audit.Act, why string) {
-	tr.add("%s %s %v %s", act.Actor, act.Action, act.Targets, why)
+func (tr *trail) Reject(_ context.Context, act audit.Action, why string) {
+	tr.add("%s %s %v %s", act.Actor, act.Name, act.Targets, why)
 }
 
 // bearers has one token for each role, and one without rights on the channel orders.
@@ -261,7 +261,7 @@ func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
 			}
 		}
 	}
-	require.Empty(t, s.Acts())
+	require.Empty(t, s.Actions())
 	for _, act := range tr.take() {
 		require.True(t, strings.HasSuffix(act, "forbidden"), act)
 	}
@@ -291,7 +291,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	require.Empty(t, tr.take(), "nothing changed")
 	s.call("DELETE", "/v1/channels/orders", "", as("admin")).ok(nil)
 	tr.take()
-	acts := s.Acts()
+	acts := s.Actions()
 
 	// Only an authenticated caller's refusal leaves a record.
 	s.call("DELETE", "/v1/cluster/members/n3", "", as("viewer")).problem(403, "forbidden")
@@ -304,7 +304,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	tr.fail = &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonNoLeader}
 	s.call("PUT", "/v1/channels/bills", `{"semantics":"at-least-once","order":"none"}`, as("admin")).problem(503, "no-leader")
 	require.Empty(t, s.Machine.Channels())
-	require.Equal(t, acts, s.Acts())
+	require.Equal(t, acts, s.Actions())
 }
 
 // The executing node may refuse a request that the receiving node allowed.

@@ -69,8 +69,8 @@ type Cluster interface {
 
 // Auditor records operators' acts. See audit.Trail.
 type Auditor interface {
-	Do(ctx context.Context, act audit.Act, do func(intent [16]byte) (result, detail string)) error
-	Reject(ctx context.Context, act audit.Act, why string)
+	Do(ctx context.Context, act audit.Action, do func(intent [16]byte) (result, detail string)) error
+	Reject(ctx context.Context, act audit.Action, why string)
 }
 
 // LogStats describes the extent of the log and its disk usage.

@@ -26,7 +26,7 @@ func TestAnOperatorCannotFloodOutAnAct(t *testing.T) {
 		s := newSurface(t)
 		s.DeadLetters("n2", 1)
 		s.call("POST", "/v1/emitters/c/e/pause", `{"reason":"evil deed"}`).ok(nil)
-		req := apitype.ActRequest{Reason: strings.Repeat("x", 1000)}
+		req := apitype.ActionRequest{Reason: strings.Repeat("x", 1000)}
 		for i := range 50 {
 			req.IDs = append(req.IDs, fmt.Sprintf("%064d", i))
 		}

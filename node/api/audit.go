@@ -20,8 +20,8 @@ const (
 	maxAuditPage = 1000
 )
 
-func actOf(r *http.Request, action, reason string, targets ...string) audit.Act {
-	return audit.Act{Actor: actorOf(r), Action: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
+func actOf(r *http.Request, action, reason string, targets ...string) audit.Action {
+	return audit.Action{Actor: actorOf(r), Name: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
 }
 
 // pathTargets returns the channel, emitter or node that the path names.
@@ -47,7 +47,7 @@ func checkReason(reason string, limit int) *problem {
 //
 // An act that changes nothing must write nothing, so callers check that first with a linearizable read.
 // If a concurrent change lands after that read, the act counts as having come first.
-func (a *backend) audited(ctx context.Context, act audit.Act, detail string, do func() *problem) (prob *problem) {
+func (a *backend) audited(ctx context.Context, act audit.Action, detail string, do func() *problem) (prob *problem) {
 	if err := act.CheckChanges(); err != nil {
 		return a.reject(ctx, act, badSpec(err.Error()))
 	}
@@ -74,7 +74,7 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 }
 
 // reject records that the act was refused with prob, and returns prob.
-func (a *backend) reject(ctx context.Context, act audit.Act, prob *problem) *problem {
+func (a *backend) reject(ctx context.Context, act audit.Action, prob *problem) *problem {
 	a.deps.Audit.Reject(ctx, act, prob.Detail)
 	return prob
 }

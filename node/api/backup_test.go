@@ -45,7 +45,7 @@ func TestBackupNeedsTheConsumerRoleOnEveryChannel(t *testing.T) {
 
 type failingTrail struct{ Auditor }
 
-func (failingTrail) Do(context.Context, audit.Act, func([16]byte) (string, string)) error {
+func (failingTrail) Do(context.Context, audit.Action, func([16]byte) (string, string)) error {
 	return audit.ErrNoIntent
 }
 

@@ -82,7 +82,7 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 	switch {
 	case errors.Is(err, access.ErrForbidden):
 		if r.action != "" && actor.Known() {
-			a.deps.Audit.Reject(q.Context(), audit.Act{Actor: actor.Name, Action: r.action, RequestID: id, Targets: pathTargets(q)}, "forbidden")
+			a.deps.Audit.Reject(q.Context(), audit.Action{Actor: actor.Name, Name: r.action, RequestID: id, Targets: pathTargets(q)}, "forbidden")
 		}
 		notAllowed(err).write(w)
 	case errors.Is(err, access.ErrUnavailable):

@@ -85,7 +85,7 @@ func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none put
 }
 
 // refuseSpec records the refusal of a spec, unless the request is a dry run.
-func (a channelAPI) refuseSpec(ctx context.Context, r *http.Request, act audit.Act, prob *problem) *problem {
+func (a channelAPI) refuseSpec(ctx context.Context, r *http.Request, act audit.Action, prob *problem) *problem {
 	if isOn(r, "dry_run") {
 		return prob
 	}
@@ -93,7 +93,7 @@ func (a channelAPI) refuseSpec(ctx context.Context, r *http.Request, act audit.A
 }
 
 // applySpec makes a valid edit the channel's spec, or only describes the change in a dry run.
-func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Act, edit *spec.Channel) (none putAnswer, _ *problem) {
+func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Action, edit *spec.Channel) (none putAnswer, _ *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
@@ -146,7 +146,7 @@ func specOf(c fsm.ChannelInfo) *spec.Channel {
 
 func discards(r *http.Request) bool { return isOn(r, "discard") }
 
-func channelAct(r *http.Request, action string) (audit.Act, *problem) {
+func channelAct(r *http.Request, action string) (audit.Action, *problem) {
 	reason := r.URL.Query().Get("reason")
 	act := actOf(r, action, reason, pathTargets(r)...)
 	if discards(r) {
@@ -208,7 +208,7 @@ func (a channelAPI) deleteChannel(r *http.Request) (none apitype.Applied, _ *pro
 
 // changeChannel commits cmd, which turns the channel into want. It returns once this node has applied the change,
 // so that the client's next request sees it.
-func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec.Channel, discard bool, cmd command.Command) (command.ChannelResult, *problem) {
+func (a channelAPI) changeChannel(ctx context.Context, act audit.Action, want *spec.Channel, discard bool, cmd command.Command) (command.ChannelResult, *problem) {
 	var detail string
 	if ch, ok := a.deps.Machine.Channel(want.Name); ok && discard {
 		if lost := a.deliveriesAtRisk(ch, want); lost != "" {

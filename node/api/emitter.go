@@ -16,7 +16,7 @@ import (
 )
 
 // emitterOfAct returns the emitter that an operator's act is for. It audits a refusal.
-func (a statusAPI) emitterOfAct(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], action string) (e fsm.EmitterInfo, act audit.Act, prob *problem) {
+func (a statusAPI) emitterOfAct(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], action string) (e fsm.EmitterInfo, act audit.Action, prob *problem) {
 	req, prob := in.decode()
 	act = actOf(r, action, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob == nil {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"penstock/event"
+	"penstock/internal/anonymous"
 	"penstock/internal/spec"
-	"penstock/internal/stranger"
 	"penstock/node/ingest"
 	"penstock/node/ingest/inbound"
 )
@@ -41,7 +41,7 @@ func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 
 // serve writes the answer unless it returns a problem.
 func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
-	address := stranger.Address(r.RemoteAddr)
+	address := anonymous.Address(r.RemoteAddr)
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))

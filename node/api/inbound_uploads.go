@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/internal/anonymous"
 	"penstock/internal/cores"
-	"penstock/internal/stranger"
 	"penstock/node/ingest"
 )
 
@@ -38,13 +38,13 @@ func (l *uploads) newUpload(ctx context.Context, cancel func(), w http.ResponseW
 	// An upload can wait for its client, for the strangers' share of the CPU, and for a core or room.
 	wake := func() {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // fails only without a connection
-		stranger.Dismiss(ctx)
+		anonymous.Dismiss(ctx)
 		cancel()
 	}
 	return &upload{of: l, address: address, begun: time.Now(), wake: wake, left: make(chan struct{})}
 }
 
-// read calls f, which reads the body. It returns ingest.ErrNoRoom if a newer request has evicted u meanwhile.
+// read calls f, which reads the body. It returns ingest.ErrNoCapacity if a newer request has evicted u meanwhile.
 func (u *upload) read(f func() error) error {
 	l := u.of
 	l.mu.Lock()
@@ -55,7 +55,7 @@ func (u *upload) read(f func() error) error {
 	defer l.mu.Unlock()
 	l.all = slices.DeleteFunc(l.all, func(x *upload) bool { return x == u })
 	if u.evicted.Load() {
-		return ingest.ErrNoRoom
+		return ingest.ErrNoCapacity
 	}
 	return err
 }
@@ -100,7 +100,7 @@ type uploadBody struct {
 // Read checks for an eviction, because pacedBody may have moved the deadline again.
 func (b uploadBody) Read(p []byte) (int, error) {
 	if b.upload.evicted.Load() {
-		return 0, ingest.ErrNoRoom
+		return 0, ingest.ErrNoCapacity
 	}
 	return b.Body.Read(p)
 }
@@ -112,8 +112,8 @@ const inflatePrice = 8 * time.Nanosecond
 func (b uploadBody) Work(n int) error {
 	if n > 0 {
 		cores.Leave(b.ctx) // the strangers' budget may be used up
-		if err := stranger.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
-			return ingest.ErrNoRoom
+		if err := anonymous.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
+			return ingest.ErrNoCapacity
 		}
 	}
 	return b.Body.Work(n)

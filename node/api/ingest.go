@@ -84,8 +84,8 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 	case a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded):
 		return newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down",
 			"the shutdown interrupted the upload").notCommitted()
-	case errors.Is(err, ingest.ErrNoRoom):
-		return a.ingestProblem(a.deps.Ingest.NoRoomError())
+	case errors.Is(err, ingest.ErrNoCapacity):
+		return a.ingestProblem(a.deps.Ingest.NoCapacityError())
 	case isBusy(err):
 		return busy(err)
 	}

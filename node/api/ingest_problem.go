@@ -24,13 +24,13 @@ var ingestProblems = map[ingest.Reason]struct {
 	ingest.OffsetOwned:    {http.StatusConflict, apitype.KindConflict, "offset belongs to a source", 0},
 	ingest.TooManyOffsets: {http.StatusConflict, apitype.KindConflict, "too many source offsets", 0},
 	ingest.BadSchema:      {http.StatusInternalServerError, apitype.KindInternal, intake.ErrSchema.Error(), 0},
-	ingest.Refused:        {http.StatusInternalServerError, apitype.KindInternal, "request rejected", 0},
+	ingest.Rejected:       {http.StatusInternalServerError, apitype.KindInternal, "request rejected", 0},
 	ingest.OverQuota:      {http.StatusTooManyRequests, apitype.KindQuota, "quota exceeded", 0},
-	ingest.NoRoom:         {http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", 0},
+	ingest.NoCapacity:     {http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", 0},
 	ingest.OutOfTime:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "out of time", 0},
 	ingest.StorageFull:    {http.StatusInsufficientStorage, apitype.KindStorageFull, "storage full", 5 * time.Second},
 	ingest.BacklogFull:    {http.StatusTooManyRequests, apitype.KindOverloaded, "too much undelivered", 5 * time.Second},
-	ingest.ShareFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "channel has reached its quota", 5 * time.Second},
+	ingest.QuotaFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "channel has reached its quota", 5 * time.Second},
 	ingest.DedupFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "dedup window full", 5 * time.Second},
 	ingest.SpecChanged:    {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel changing", 0},
 	ingest.SecretUnusable: {http.StatusServiceUnavailable, apitype.KindNotReady, "signature not verified", 0},
@@ -52,7 +52,7 @@ func (a *backend) ingestProblem(err error) *problem {
 	}
 	row, ok := ingestProblems[reason]
 	if !ok {
-		row = ingestProblems[ingest.Refused]
+		row = ingestProblems[ingest.Rejected]
 	}
 	p := newProblem(row.status, row.kind, row.title, err.Error()).notCommitted()
 	if row.retryAfter > 0 {

@@ -153,8 +153,8 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	if gone := j.Expired + p.Gone; gone > 0 {
 		all = append(all, fmt.Sprintf("up to %d of the requested events are gone from the log; see retention.keep", gone))
 	}
-	if p.Refused > 0 {
-		all = append(all, fmt.Sprintf("at least %d events will count as failed, the first one as %q", p.Refused, p.Refusal))
+	if p.Rejected > 0 {
+		all = append(all, fmt.Sprintf("at least %d events will count as failed, the first one as %q", p.Rejected, p.Rejection))
 	}
 	if j.FromLog && target.NextSeq > j.Last+1 {
 		all = append(all, fmt.Sprintf("the newest %d events are left out, because the job ends before the emitter's oldest pending event",

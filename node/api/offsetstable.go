@@ -24,7 +24,7 @@ func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishReque
 		return apitype.Published{}, a.reject(ctx, act, prob)
 	}
 	if req.TakeOver {
-		act.Action = "offsets.take-over"
+		act.Name = "offsets.take-over"
 	}
 	var res offsets.Result
 	prob = a.audited(ctx, act, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
@@ -33,8 +33,8 @@ func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishReque
 		case err != nil:
 			prob = newProblem(http.StatusGatewayTimeout, apitype.KindUnknownOutcome, "the offsets table is not up to date yet", err.Error())
 			prob.Committed = "unknown"
-		case res.Refusal != "":
-			prob = newProblem(http.StatusConflict, apitype.KindConflict, "offsets not published", res.Refusal).notCommitted()
+		case res.Rejection != "":
+			prob = newProblem(http.StatusConflict, apitype.KindConflict, "offsets not published", res.Rejection).notCommitted()
 		}
 		return prob
 	})

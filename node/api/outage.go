@@ -8,12 +8,12 @@ import (
 )
 
 func outageOf(f *retention.Forecast, c fsm.ChannelInfo) *apitype.Outage {
-	out := &apitype.Outage{OnUnresolved: spec.OnUnresolvedReject, Log: f.Log().Answer(), Backlogs: map[string]apitype.Usage{}}
+	out := &apitype.Outage{OnUnresolved: spec.OnUnresolvedReject, Log: f.Log().Response(), Backlogs: map[string]apitype.Usage{}}
 	if c.Spec.GivesUpBacklog() {
 		out.OnUnresolved = spec.OnUnresolvedDeadLetter
 	}
 	for name, u := range f.Backlogs(c) {
-		out.Backlogs[name] = u.Answer()
+		out.Backlogs[name] = u.Response()
 	}
 	return out
 }

@@ -54,14 +54,14 @@ func (p *problem) write(w http.ResponseWriter) {
 	_ = json.NewEncoder(w).Encode(p)
 }
 
-// RefuseConnection answers 429 on a connection above the limit, and closes it.
-func RefuseConnection(w http.ResponseWriter) {
+// RejectConnection answers 429 on a connection above the limit, and closes it.
+func RejectConnection(w http.ResponseWriter) {
 	w.Header().Set("Connection", "close")
 	newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
 }
 
-// RefuseHead answers a request that has more than limit of what, and closes the connection.
-func RefuseHead(w http.ResponseWriter, status int, what string, limit int64) {
+// RejectHead answers a request that has more than limit of what, and closes the connection.
+func RejectHead(w http.ResponseWriter, status int, what string, limit int64) {
 	w.Header().Set("Connection", "close")
 	p := newProblem(status, apitype.KindTooLarge, "too large", fmt.Sprintf("a request may have at most %d %s", limit, what))
 	p.Limit = limit

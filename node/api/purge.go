@@ -31,7 +31,7 @@ func (a statusAPI) purgeQueue(r *http.Request, in body[apitype.ReasonRequest]) (
 }
 
 // purge discards the pending events of a queue. e must come from a linearizable read.
-func (a *backend) purge(ctx context.Context, act audit.Act, e fsm.EmitterInfo) (out apitype.Purged, prob *problem) {
+func (a *backend) purge(ctx context.Context, act audit.Action, e fsm.EmitterInfo) (out apitype.Purged, prob *problem) {
 	if e.Pending == 0 {
 		return out, nil
 	}

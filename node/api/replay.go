@@ -25,7 +25,7 @@ const (
 	exportBuffer  = 64 << 10
 )
 
-func checkAct(req apitype.ActRequest) *problem {
+func checkAct(req apitype.ActionRequest) *problem {
 	if n := len(req.IDs); n == 0 || n > emit.MaxReplayIDs {
 		return badRequest(fmt.Sprintf("ids: got %d, want 1 to %d", n, emit.MaxReplayIDs)).notCommitted()
 	}
@@ -40,12 +40,12 @@ func checkAct(req apitype.ActRequest) *problem {
 	return checkReason(req.Reason, maxReason)
 }
 
-func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActRequest]) (apitype.ActResult, *problem) {
+func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (apitype.ActionResult, *problem) {
 	req, prob := in.decode()
 	prob = cmp.Or(prob, checkAct(req))
 	act := actOf(r, "dlq.replay", req.Reason, req.IDs...)
 	if prob != nil {
-		return apitype.ActResult{}, a.reject(r.Context(), act, prob)
+		return apitype.ActionResult{}, a.reject(r.Context(), act, prob)
 	}
 	var warnings []string
 	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
@@ -67,7 +67,7 @@ func (a *backend) mayIgnoreFilter(r *http.Request, channel string) error {
 	return nil
 }
 
-func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActRequest]) (apitype.ActResult, *problem) {
+func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) (apitype.ActionResult, *problem) {
 	req, prob := in.decode()
 	prob = cmp.Or(prob, checkAct(req))
 	switch {
@@ -83,27 +83,27 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActRequest]) (ap
 	}
 	act := actOf(r, "dlq.discard", req.Reason, req.IDs...)
 	if prob != nil {
-		return apitype.ActResult{}, a.reject(r.Context(), act, prob)
+		return apitype.ActionResult{}, a.reject(r.Context(), act, prob)
 	}
 	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, act) })
 }
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
-func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (apitype.ActResult, *problem) {
+func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (apitype.ActionResult, *problem) {
 	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	if prob := a.readIndex(ctx); prob != nil {
-		return apitype.ActResult{}, prob
+		return apitype.ActionResult{}, prob
 	}
 	result, err := do(ctx)
 	if errors.Is(err, access.ErrForbidden) {
-		return apitype.ActResult{}, notAllowed(err)
+		return apitype.ActionResult{}, notAllowed(err)
 	}
 	if err != nil {
-		return apitype.ActResult{}, a.actProblem(err)
+		return apitype.ActionResult{}, a.actProblem(err)
 	}
-	out := apitype.ActResult{RequestID: r.Header.Get(requestHeader), Counts: map[string]int{}}
+	out := apitype.ActionResult{RequestID: r.Header.Get(requestHeader), Counts: map[string]int{}}
 	for state, n := range result.Counts {
 		out.Counts[string(state)] = n
 	}
@@ -111,7 +111,7 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 		out.Intent = hex.EncodeToString(result.Intent[:])
 	}
 	for _, st := range result.Statuses {
-		out.Results = append(out.Results, apitype.ActStatus{ID: st.ID, Status: string(st.State), Detail: st.Detail})
+		out.Results = append(out.Results, apitype.ActionStatus{ID: st.ID, Status: string(st.State), Detail: st.Detail})
 	}
 	return out, nil
 }

@@ -40,12 +40,12 @@ func TestMembershipChangesAreMappedToTheCluster(t *testing.T) {
 	s.call("POST", "/v1/cluster/transfer", "").ok(nil)
 	s.call("POST", "/v1/cluster/transfer", `{"to":"n2"}`).ok(nil)
 	s.call("POST", "/v1/cluster/snapshot", "").ok(nil)
-	require.Equal(t, []string{"add n3", "add n3", "promote n3", "remove n3", "transfer ", "transfer n2", "snapshot "}, s.Acts())
+	require.Equal(t, []string{"add n3", "add n3", "promote n3", "remove n3", "transfer ", "transfer n2", "snapshot "}, s.Actions())
 	for _, bad := range []string{`{"id":"n3","suffrage":"king"}`, `{}`, `{"id":`, `{"id":"n3","x":1}`, `[]`} {
 		require.Equal(t, "no", s.call("POST", "/v1/cluster/members", bad).problem(400, "bad-request").Committed)
 	}
 	s.call("POST", "/v1/cluster/members", `{"id":"`+strings.Repeat("x", 70_000)+`"}`).problem(413, "too-large")
-	require.Len(t, s.Acts(), 7)
+	require.Len(t, s.Actions(), 7)
 }
 
 // A membership change fails like any proposal: it is refused, not begun, or has an unknown outcome (P7).

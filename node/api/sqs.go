@@ -15,8 +15,8 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
+	"penstock/internal/anonymous"
 	"penstock/internal/cores"
-	"penstock/internal/stranger"
 	"penstock/node/access"
 	"penstock/node/ingest"
 	"penstock/node/sqs"
@@ -63,7 +63,7 @@ func (p *sqsPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer p.recovered(w, r)
 	start, c := time.Now(), &sqsCall{sqsPort: p, w: w, r: r, id: uuid.NewString()}
 	defer func() { p.unread.add(c.actor.Name, -c.answerBytes) }()
-	var answer sqs.Answer
+	var answer sqs.Response
 	if p.drain.enter() {
 		answer = c.serve()
 	} else {
@@ -77,13 +77,13 @@ func (p *sqsPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 var errShuttingDown = errors.New("this node is shutting down; try another node")
 
-func (c *sqsCall) serve() (a sqs.Answer) {
+func (c *sqsCall) serve() (a sqs.Response) {
 	defer c.drain.leave()
 	c.Evictable(c.r.Context(), "", true)
 	q, err := c.authenticate()
 	if err != nil {
 		closeUnread(c.w, c.r)
-		return sqs.Answer{Err: err}
+		return sqs.Response{Err: err}
 	}
 	c.Evictable(c.r.Context(), c.actor.Name, false)
 	q.Caller = c.actor.Name
@@ -117,7 +117,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	switch {
 	case !c.deps.Access.Enabled():
 		if c.actor, err = c.deps.Access.Identify(c.r); err == nil {
-			stranger.Vouch(c.r.Context())
+			anonymous.MarkAuthenticated(c.r.Context())
 			body, held, err = c.readBody()
 		}
 	case unsigned != nil:
@@ -133,7 +133,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	if err != nil {
 		return nil, c.unauthenticated(err)
 	}
-	stranger.Vouch(c.r.Context())
+	anonymous.MarkAuthenticated(c.r.Context())
 	noCore := c.onCore(len(body), func() bool {
 		q, err = sqs.Decode(c.r, body)
 		return err == nil
@@ -191,11 +191,11 @@ func (c *sqsCall) readBody() (body []byte, held *ingest.Reservation, err error) 
 	if n := c.r.ContentLength; 0 < n && n <= smallRequest {
 		body = make([]byte, n)
 		_, err = io.ReadFull(paced, body)
-	} else if room, ok := c.deps.Ingest.Unverified.Enter(stranger.Address(c.r.RemoteAddr)); ok {
+	} else if room, ok := c.deps.Ingest.Unverified.Enter(anonymous.Address(c.r.RemoteAddr)); ok {
 		held = &room
 		body, err = event.ReadRaw(held.Body(c.r.Context(), paced), event.Limits{EventBytes: sqs.MaxRequestBytes, BodyBytes: sqs.MaxRequestBytes})
 	} else {
-		err = ingest.ErrNoRoom
+		err = ingest.ErrNoCapacity
 	}
 	if err != nil {
 		return nil, held, c.uploadError(err)
@@ -206,7 +206,7 @@ func (c *sqsCall) readBody() (body []byte, held *ingest.Reservation, err error) 
 var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // write ignores errors of the connection, because they mean that the client is gone.
-func (c *sqsCall) write(a sqs.Answer) (status int) {
+func (c *sqsCall) write(a sqs.Response) (status int) {
 	body, h := answerBuffers.Get().(*bytes.Buffer), c.w.Header()
 	a.RequestID = c.id
 	encode := func() bool { status = sqs.Encode(body, h, c.r, a); return true }

@@ -26,12 +26,12 @@ var sqsRejections = map[ingest.Reason]sqsRejection{
 	ingest.WrongSource:    {sqs.Denied, apitype.KindForbidden},
 	ingest.NoChannel:      {sqs.NoQueue, apitype.KindNoSuchChannel},
 	ingest.OverQuota:      {sqs.Throttled, reasonQuota},
-	ingest.NoRoom:         {sqs.Throttled, apitype.KindOverloaded},
+	ingest.NoCapacity:     {sqs.Throttled, apitype.KindOverloaded},
 	ingest.Busy:           {sqs.Throttled, apitype.KindOverloaded},
 	ingest.OutOfTime:      {sqs.Unavailable, apitype.KindNotCommitted},
 	ingest.StorageFull:    {sqs.Throttled, apitype.KindStorageFull},
 	ingest.BacklogFull:    {sqs.Throttled, apitype.KindOverloaded},
-	ingest.ShareFull:      {sqs.Throttled, apitype.KindOverloaded},
+	ingest.QuotaFull:      {sqs.Throttled, apitype.KindOverloaded},
 	ingest.DedupFull:      {sqs.Throttled, apitype.KindOverloaded},
 	ingest.SpecChanged:    {sqs.Unavailable, apitype.KindNotCommitted},
 	ingest.NotInitialized: {sqs.Unavailable, apitype.KindNoLeader},
@@ -136,8 +136,8 @@ func (c *sqsCall) uploadError(err error) error {
 		return sqs.Unavailable.Errorf("the shutdown interrupted the upload")
 	case late:
 		return sqs.Unavailable.Errorf("the body did not arrive in time")
-	case errors.Is(err, ingest.ErrNoRoom):
-		return c.ingestError(c.deps.Ingest.NoRoomError())
+	case errors.Is(err, ingest.ErrNoCapacity):
+		return c.ingestError(c.deps.Ingest.NoCapacityError())
 	}
 	return sqs.InvalidValue.Errorf("cannot read the body: %v", err)
 }

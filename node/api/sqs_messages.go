@@ -32,7 +32,7 @@ func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event, m
 	committed := 0
 	for i := range sent {
 		if invalid != nil && invalid[i] != nil {
-			sent[i].Refusal = c.violationError(ch.Name, invalid[i])
+			sent[i].Rejection = c.violationError(ch.Name, invalid[i])
 			continue
 		}
 		at := receipt.Position(committed)

@@ -122,11 +122,11 @@ func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (con
 	return peer.WithGrant(ctx, grant), nil
 }
 
-func (c *sqsCall) act(action, target string) audit.Act {
-	return audit.Act{Actor: c.actor.Name, Action: action, Reason: "through the SQS port", RequestID: c.id, Targets: []string{target}}
+func (c *sqsCall) act(action, target string) audit.Action {
+	return audit.Action{Actor: c.actor.Name, Name: action, Reason: "through the SQS port", RequestID: c.id, Targets: []string{target}}
 }
 
-func (c *sqsCall) auditForbidden(ctx context.Context, act audit.Act) {
+func (c *sqsCall) auditForbidden(ctx context.Context, act audit.Action) {
 	if c.actor.Known() {
 		c.deps.Audit.Reject(ctx, act, "forbidden")
 	}

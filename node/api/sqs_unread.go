@@ -3,7 +3,7 @@ package api
 import (
 	"sync"
 
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 	"penstock/node/sqs"
 )
 
@@ -31,7 +31,7 @@ func (u *unreadAnswers) add(caller string, bytes int64) {
 func (u *unreadAnswers) admits(caller string, limit int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.byCaller[caller] == 0 || share.Use{Limit: limit, Used: u.all, Own: u.byCaller[caller]}.Fits(1)
+	return u.byCaller[caller] == 0 || fairshare.Use{Limit: limit, Used: u.all, Own: u.byCaller[caller]}.Fits(1)
 }
 
 // hold counts memory until the end of the request.

@@ -33,9 +33,9 @@ func NewStandby(nodeID string, auth *access.Authorizer, openMetrics bool, metric
 	}
 }
 
-// SetHolder names the holder in the answers to viewers. own means that it has this node's name and address, so it is an
+// SetActiveNode names the holder in the answers to viewers. own means that it has this node's name and address, so it is an
 // earlier process of this node.
-func (s *Standby) SetHolder(node, address string, own bool) {
+func (s *Standby) SetActiveNode(node, address string, own bool) {
 	text := fmt.Sprintf("this node is a standby; the active node is %s at %s", node, address)
 	if own {
 		text = "this node waits a few seconds to take over from its own earlier process"

@@ -25,10 +25,10 @@ func TestAStandbyMarksItsAnswersAndNeverCallsItselfTheHolder(t *testing.T) {
 		return p
 	}
 	require.Empty(t, ask("/readyz").Standby, "it cannot take over before it has caught up")
-	s.SetHolder("a", "a:7070", false)
+	s.SetActiveNode("a", "a:7070", false)
 	require.Equal(t, "b", ask("/readyz").Standby)
 	require.Equal(t, "b", ask("/v1/status").Standby)
 	require.Contains(t, ask("/readyz").Detail, "the active node is a at a:7070")
-	s.SetHolder("b", "b:7070", true)
+	s.SetActiveNode("b", "b:7070", true)
 	require.Contains(t, ask("/readyz").Detail, "its own earlier process")
 }

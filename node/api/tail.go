@@ -346,7 +346,7 @@ func readProblem(err error) *problem {
 		return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
 	case isBusy(err):
 		return busy(err)
-	case errors.Is(err, logread.ErrUnanswered), errors.Is(err, logread.ErrCatchingUp):
+	case errors.Is(err, logread.ErrNoResponse), errors.Is(err, logread.ErrCatchingUp):
 		return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "log not readable", err.Error())
 	case errors.Is(err, errDeleted):
 		return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", err.Error())

@@ -22,7 +22,7 @@ const (
 )
 
 // CheckChanges returns an error if the changes are too large for a record.
-func (a Act) CheckChanges() error {
+func (a Action) CheckChanges() error {
 	size := 0
 	for _, line := range a.Changes {
 		size += len(line) + 1
@@ -34,7 +34,7 @@ func (a Act) CheckChanges() error {
 }
 
 // stored returns the targets of the act's intent.
-func (a Act) stored() []string {
+func (a Action) stored() []string {
 	all := slices.Clone(a.Targets)
 	for text := strings.Join(a.Changes, "\n"); text != ""; {
 		n := min(len(text), pieceBytes)
@@ -47,7 +47,7 @@ func (a Act) stored() []string {
 	return all
 }
 
-// splitStored is the inverse of Act.stored.
+// splitStored is the inverse of Action.stored.
 func splitStored(action string, stored []string) (targets, changes []string) {
 	if targets = targetsIn(action, stored); len(targets) == len(stored) {
 		return targets, nil

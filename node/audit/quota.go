@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"penstock/fsm"
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 )
 
 // The trail has a fixed size and drops its oldest records, so an operator could erase an act by burying it under
 // others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012-the-audit-trail-rejects-floods.md).
 //
 // Records younger than the window are protected. Each caller has one account, and the accounts share the trail by the
-// rule of package share. Usage is read from the replicated trail, so restarts and other nodes do not reset it.
+// rule of package fairshare. Usage is read from the replicated trail, so restarts and other nodes do not reset it.
 var (
 	// common is the room for all acts. With adminReserve it leaves a tenth of the trail spare, for outcomes and for other
 	// nodes' intents that this node has not applied yet.
@@ -69,9 +69,9 @@ func (h *holding) add(r *fsm.AuditRecord, own bool) {
 }
 
 func (h holding) fits(room usage, next *fsm.AuditRecord) bool {
-	return share.Use{Limit: room.records, Used: h.all.records, Own: h.own.records}.Fits(1) &&
-		share.Use{Limit: room.bytes, Used: h.all.bytes, Own: h.own.bytes}.Fits(int64(next.Size())) &&
-		share.Use{Limit: room.open, Used: h.all.open, Own: h.own.open}.Fits(1)
+	return fairshare.Use{Limit: room.records, Used: h.all.records, Own: h.own.records}.Fits(1) &&
+		fairshare.Use{Limit: room.bytes, Used: h.all.bytes, Own: h.own.bytes}.Fits(int64(next.Size())) &&
+		fairshare.Use{Limit: room.open, Used: h.all.open, Own: h.own.open}.Fits(1)
 }
 
 // AdminAction reports whether only an admin, or a node that repairs the cluster, may perform the action.

@@ -29,12 +29,12 @@ func newTrail(b *testbed.Bed) *Trail { return New(b, b.Machine, day, slog.New(sl
 func succeed([16]byte) (result, detail string) { return fsm.AuditSuccess, "" }
 
 // largeAct takes about 100 KB of the trail.
-func largeAct(actor string) Act {
-	return Act{Actor: actor, Action: "dlq.replay", Targets: slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)}
+func largeAct(actor string) Action {
+	return Action{Actor: actor, Name: "dlq.replay", Targets: slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)}
 }
 
 // flood repeats the act on each node in turn until the quota refuses it, and returns how often it succeeded.
-func flood(t *testing.T, act Act, nodes ...*Trail) int {
+func flood(t *testing.T, act Action, nodes ...*Trail) int {
 	for n := range 200 {
 		if err := nodes[n%len(nodes)].Do(t.Context(), act, succeed); err != nil {
 			require.ErrorIs(t, err, ErrQuota)
@@ -48,12 +48,12 @@ func flood(t *testing.T, act Act, nodes ...*Trail) int {
 func TestNoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
 	b := testbed.New(t)
 	n1, n2 := newTrail(b), newTrail(b)
-	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "dlq.replay", Reason: "evil deed"}, succeed))
+	require.NoError(t, n1.Do(t.Context(), Action{Actor: "eve", Name: "dlq.replay", Reason: "evil deed"}, succeed))
 	require.Greater(t, flood(t, largeAct("eve"), n1, n2), 60)
 	last := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0]
 	require.Equal(t, fsm.AuditRejected, last.Result, "the rejection is on record")
 	require.Zero(t, flood(t, largeAct("eve"), newTrail(b)), "a restart does not reset the quota")
-	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "cluster.remove"}, succeed), "the admins' reserve")
+	require.NoError(t, n1.Do(t.Context(), Action{Actor: "eve", Name: "cluster.remove"}, succeed), "the admins' reserve")
 	require.Positive(t, flood(t, largeAct("ada"), n1), "another actor")
 	for i := range 30 {
 		flood(t, largeAct(fmt.Sprint(i)), n1, n2)
@@ -82,19 +82,19 @@ func TestNoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	for _, actor := range []string{"eve", "mallory"} {
 		for _, action := range []string{"dlq.replay", "emitter.pause", "source.pause", "job.pause", "cluster.dedup"} {
 			act := largeAct(actor)
-			act.Action = action
+			act.Name = action
 			require.Equal(t, action == "dlq.replay", flood(t, act, trail) > 0, "a caller has one account, %s", action)
 		}
 	}
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "emitter.pause"}, succeed), "a third operator")
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "emitter.pause"}, succeed), "a third operator")
 
 	write(b, int(common.records), "a crowd", "emitter.pause", fsm.AuditSuccess)
-	require.ErrorIs(t, trail.Do(t.Context(), Act{Actor: "new", Action: "cluster.dedup"}, succeed), ErrQuota)
+	require.ErrorIs(t, trail.Do(t.Context(), Action{Actor: "new", Name: "cluster.dedup"}, succeed), ErrQuota)
 	write(b, 800, "root", "channel.put", fsm.AuditSuccess)
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root", Action: "channel.put"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "root", Name: "channel.put"}, succeed))
 	write(b, 80, "root", "channel.put", fsm.AuditSuccess)
-	require.ErrorIs(t, trail.Do(t.Context(), Act{Actor: "root", Action: "channel.put"}, succeed), ErrQuota)
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root2", Action: "cluster.remove"}, succeed), "admins share their reserve")
+	require.ErrorIs(t, trail.Do(t.Context(), Action{Actor: "root", Name: "channel.put"}, succeed), ErrQuota)
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "root2", Name: "cluster.remove"}, succeed), "admins share their reserve")
 }
 
 func TestDropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
@@ -102,19 +102,19 @@ func TestDropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
 	trail := newTrail(b)
 	write(b, int(common.records/4), "producer", "channel.put", fsm.AuditRejected)
 	write(b, int(common.records/4), "node:n1", ActionDrop, fsm.AuditSuccess)
-	require.ErrorIs(t, trail.Do(t.Context(), Act{Actor: "node:n2", Action: ActionDrop}, succeed), ErrQuota, "all nodes have one account")
+	require.ErrorIs(t, trail.Do(t.Context(), Action{Actor: "node:n2", Name: ActionDrop}, succeed), ErrQuota, "all nodes have one account")
 	write(b, 2900, "ada", "emitter.pause", fsm.AuditSuccess)
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "emitter.pause"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "emitter.pause"}, succeed))
 }
 
 func TestUnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	for i := range 6 * maxUnfinished {
-		_, _ = trail.commitIntent(t.Context(), Act{Actor: fmt.Sprint(i / maxUnfinished), Action: "dlq.replay"}, "")
+		_, _ = trail.commitIntent(t.Context(), Action{Actor: fmt.Sprint(i / maxUnfinished), Name: "dlq.replay"}, "")
 	}
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root", Action: "channel.put"}, succeed))
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "root", Name: "channel.put"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, succeed))
 }
 
 func TestRefusalsOfManyActorsShareOneAccount(t *testing.T) {
@@ -124,16 +124,16 @@ func TestRefusalsOfManyActorsShareOneAccount(t *testing.T) {
 		b.Commit(command.AuditIntent{ID: id, Actor: fmt.Sprint(i)}, command.AuditOutcome{ID: id, Result: fsm.AuditRejected})
 	}
 	before, trail := b.Applied(), newTrail(b)
-	trail.Reject(t.Context(), Act{Actor: "new", Action: "dlq.replay"}, "forbidden")
+	trail.Reject(t.Context(), Action{Actor: "new", Name: "dlq.replay"}, "forbidden")
 	require.Equal(t, before, b.Applied())
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "new", Action: "dlq.replay"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "new", Name: "dlq.replay"}, succeed))
 }
 
 // A client with a very short ?timeout= leaves intents behind that may or may not be committed.
 func TestIntentsWithAnUnknownResultAreCharged(t *testing.T) {
 	for outcome, want := range map[cluster.Outcome]error{cluster.Unknown: ErrQuota, cluster.NotCommitted: nil} {
 		b := testbed.New(t)
-		trail, act := newTrail(b), Act{Actor: "eve", Action: "emitter.pause"}
+		trail, act := newTrail(b), Action{Actor: "eve", Name: "emitter.pause"}
 		b.BeforePropose = func(context.Context, []byte) error { return &cluster.ProposeError{Outcome: outcome} }
 		for range maxUnfinished {
 			require.ErrorIs(t, trail.Do(t.Context(), act, succeed), ErrNoIntent)

@@ -38,10 +38,10 @@ type Cluster interface {
 	Now() time.Time
 }
 
-// Act describes an operator's request. The log keeps the first 1024 bytes of each string.
-type Act struct {
-	Actor, Action, Reason, RequestID string
-	Targets                          []string
+// Action describes an operator's request. The log keeps the first 1024 bytes of each string.
+type Action struct {
+	Actor, Name, Reason, RequestID string
+	Targets                        []string
 	// Changes are lines that say what a ChannelPut changes, or what a ConnectorCheck contacts. The log keeps them whole.
 	Changes []string
 }
@@ -67,7 +67,7 @@ func (t *Trail) SetWindow(d time.Duration) { t.quota.window.Store(int64(d)) }
 
 // Do commits the intent, calls do with the intent's id, and commits the result, one of the fsm.Audit constants.
 // Every error wraps ErrNoIntent and means that do was not called.
-func (t *Trail) Do(ctx context.Context, act Act, do func(intent [16]byte) (result, detail string)) error {
+func (t *Trail) Do(ctx context.Context, act Action, do func(intent [16]byte) (result, detail string)) error {
 	id, err := t.commitIntent(ctx, act, "")
 	if errors.Is(err, ErrQuota) {
 		t.Reject(ctx, act, ErrQuota.Error())
@@ -82,10 +82,10 @@ func (t *Trail) Do(ctx context.Context, act Act, do func(intent [16]byte) (resul
 }
 
 // Reject records an act that was refused before it started. Repeated refusals share one record with their count.
-func (t *Trail) Reject(ctx context.Context, act Act, why string) {
-	record, skipped := t.refusals.record(act.Actor, act.Action, time.Now())
+func (t *Trail) Reject(ctx context.Context, act Action, why string) {
+	record, skipped := t.refusals.record(act.Actor, act.Name, time.Now())
 	if !record {
-		t.log.Debug("duplicate rejection gets no audit record", "action", act.Action, "actor", act.Actor, "why", why)
+		t.log.Debug("duplicate rejection gets no audit record", "action", act.Name, "actor", act.Actor, "why", why)
 		return
 	}
 	if skipped > 0 {
@@ -102,7 +102,7 @@ func (t *Trail) Reject(ctx context.Context, act Act, why string) {
 	defer cancel()
 	id, err := t.commitIntent(ctx, act, fsm.AuditRejected)
 	if err != nil {
-		t.log.Warn("cannot record a rejected action", "action", act.Action, "actor", act.Actor, "why", why, "error", err)
+		t.log.Warn("cannot record a rejected action", "action", act.Name, "actor", act.Actor, "why", why, "error", err)
 		return
 	}
 	t.commitOutcome(ctx, id, fsm.AuditRejected, why)
@@ -115,16 +115,16 @@ func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // commitIntent reserves quota and commits the intent. result is the outcome if it is known in advance.
-func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]byte, error) {
+func (t *Trail) commitIntent(ctx context.Context, act Action, result string) ([16]byte, error) {
 	id, targets := [16]byte(uuid.New()), act.stored()
 	if err := t.quota.reserve(&fsm.AuditRecord{
-		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
+		ID: id, Actor: act.Actor, Action: act.Name, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
 		At: t.cluster.Now().UnixNano(), Open: true, Result: result,
 	}); err != nil {
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonOverloaded, Err: err}
 	}
 	res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditIntent{
-		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
+		ID: id, Actor: act.Actor, Action: act.Name, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
 	})
 	if err != nil {
 		if pe, ok := errors.AsType[*cluster.ProposeError](err); ok && pe.Outcome != cluster.Unknown {
@@ -141,7 +141,7 @@ func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]b
 		err := fmt.Errorf("audit intent rejected: %s: %s", res.Status, res.Message)
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: reason, Err: err}
 	}
-	t.log.Info("action started", "action", act.Action, "actor", act.Actor, "intent", hex.EncodeToString(id[:]),
+	t.log.Info("action started", "action", act.Name, "actor", act.Actor, "intent", hex.EncodeToString(id[:]),
 		"request", act.RequestID, "ids", act.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(act.Changes, "; ")))
 	return id, nil
 }

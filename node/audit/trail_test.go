@@ -29,7 +29,7 @@ func newest(b *testbed.Bed) apitype.AuditRecord {
 func TestAnActIsOnRecordInFullBeforeItStarts(t *testing.T) {
 	for _, action := range []string{ChannelPut, ConnectorCheck, "dlq.replay"} {
 		b := testbed.New(t)
-		act := Act{Actor: "ada", Action: action, Reason: "why", RequestID: "r1", Targets: []string{"a", "b"}}
+		act := Action{Actor: "ada", Name: action, Reason: "why", RequestID: "r1", Targets: []string{"a", "b"}}
 		if action != "dlq.replay" {
 			act.Targets, act.Changes = []string{"a"}, []string{"x" + strings.Repeat("é", 2*pieceBytes), "last"}
 		}
@@ -50,12 +50,12 @@ func TestAnActIsOnRecordInFullBeforeItStarts(t *testing.T) {
 
 func TestChangesAreKeptWholeOrRefused(t *testing.T) {
 	for _, size := range []int{1, maxChangeBytes - 1} {
-		b, act := testbed.New(t), Act{Actor: "ada", Action: ChannelPut, Targets: []string{"a"}, Changes: []string{strings.Repeat("x", size)}}
+		b, act := testbed.New(t), Action{Actor: "ada", Name: ChannelPut, Targets: []string{"a"}, Changes: []string{strings.Repeat("x", size)}}
 		require.NoError(t, act.CheckChanges())
 		require.NoError(t, newTrail(b).Do(t.Context(), act, succeed))
 		require.True(t, slices.Equal(act.Changes, newest(b).Changes))
 	}
-	require.Error(t, Act{Changes: []string{strings.Repeat("x", maxChangeBytes-1), ""}}.CheckChanges())
+	require.Error(t, Action{Changes: []string{strings.Repeat("x", maxChangeBytes-1), ""}}.CheckChanges())
 }
 
 func TestNoActStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
@@ -73,7 +73,7 @@ func TestNoActStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
 	} {
 		b := testbed.New(t)
 		prepare(b)
-		require.ErrorIs(t, newTrail(b).Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, func([16]byte) (string, string) {
+		require.ErrorIs(t, newTrail(b).Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, func([16]byte) (string, string) {
 			t.Error("the action has started")
 			return fsm.AuditSuccess, ""
 		}), ErrNoIntent, name)
@@ -87,7 +87,7 @@ func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
 			ctx, cancel := context.WithCancel(peer.WithGrant(t.Context(), []byte("revoked")))
 			defer cancel()
 			trail := newTrail(b)
-			require.NoError(t, trail.Do(ctx, Act{Actor: "ada", Action: "dlq.replay"}, func(id [16]byte) (string, string) {
+			require.NoError(t, trail.Do(ctx, Action{Actor: "ada", Name: "dlq.replay"}, func(id [16]byte) (string, string) {
 				cancel()
 				b.BeforePropose = func(ctx context.Context, _ []byte) error {
 					if time.Now().Before(end) || len(peer.GrantOf(ctx)) > 0 {
@@ -98,7 +98,7 @@ func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
 				return succeed(id)
 			}))
 			require.Equal(t, want, newest(b).Result)
-			trail.Reject(ctx, Act{Actor: "eve", Action: "dlq.replay"}, "forbidden")
+			trail.Reject(ctx, Action{Actor: "eve", Name: "dlq.replay"}, "forbidden")
 			require.Equal(t, want != "", newest(b).Result == fsm.AuditRejected)
 		})
 	}
@@ -107,7 +107,7 @@ func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
 func TestAnActThatPanicsIsRecordedAsUnknown(t *testing.T) {
 	b := testbed.New(t)
 	require.Panics(t, func() {
-		_ = newTrail(b).Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, func([16]byte) (string, string) { panic("bug") })
+		_ = newTrail(b).Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, func([16]byte) (string, string) { panic("bug") })
 	})
 	require.Equal(t, fsm.AuditUnknown, newest(b).Result)
 }
@@ -133,9 +133,9 @@ func TestOnlyTheActsOfAnAdminMayUseTheAdminsReserve(t *testing.T) {
 func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
-	_, err := trail.commitIntent(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, "")
+	_, err := trail.commitIntent(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, "")
 	require.NoError(t, err)
-	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, succeed))
 	closed := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0].At
 	for _, c := range []struct {
 		age     time.Duration
@@ -148,7 +148,7 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 
 func TestLargeDropsTakeOnlyAQuarterOfTheRoom(t *testing.T) {
 	act := largeAct("node:n1")
-	act.Action = ActionDrop
+	act.Name = ActionDrop
 	require.InDelta(t, common.bytes/4/100_000, flood(t, act, newTrail(testbed.New(t))), 2)
 }
 

@@ -98,7 +98,7 @@ func (v *visit) emitter() error {
 
 var stateInWords = map[string]string{
 	apitype.EmitterOK: "is working", apitype.EmitterFailing: "fails some events", apitype.EmitterSlowed: "is slowed by its destination",
-	apitype.EmitterParked: "has parked keys", apitype.EmitterDown: "is down", apitype.EmitterHeld: "is blocked",
+	apitype.EmitterParked: "has parked keys", apitype.EmitterDown: "is down", apitype.EmitterBlocked: "is blocked",
 	apitype.EmitterPaused: "is paused", apitype.EmitterUnknown: "is starting, or its owner does not respond",
 }
 

@@ -28,7 +28,7 @@ func tone(state string) string {
 		return "delivered"
 	case "pending", "retrying", "running", "starting", "waiting":
 		return "pending"
-	case "dead", "lost", apitype.EmitterDown, apitype.EmitterHeld, apitype.NodeSilent, apitype.Critical, "aborted", "failure":
+	case "dead", "lost", apitype.EmitterDown, apitype.EmitterBlocked, apitype.NodeSilent, apitype.Critical, "aborted", "failure":
 		return "dead"
 	case "poison":
 		return "poison"

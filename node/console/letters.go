@@ -182,7 +182,7 @@ func (v *visit) tryAction(label, id, state, back string) action {
 
 func (v *visit) tryOne() error {
 	id, state := v.Param("id"), v.Param("state")
-	out, err := v.api.Replay(v.ctx, apitype.ActRequest{IDs: []string{id}, Force: state == "poison", Reason: v.field("reason")})
+	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{IDs: []string{id}, Force: state == "poison", Reason: v.field("reason")})
 	if err != nil {
 		return err
 	}

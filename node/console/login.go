@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"penstock/client"
-	"penstock/internal/stranger"
+	"penstock/internal/anonymous"
 	"penstock/internal/words"
 )
 
@@ -193,10 +193,10 @@ func (v *visit) askIssuer(ask func(Issuer) (string, error)) (string, error) {
 	if v.console.cfg.Issuer == nil {
 		return "", refusal(http.StatusNotFound, "This node has no login through OIDC. That needs the setting console.url.")
 	}
-	if stranger.Spend(v.ctx, stranger.Handshake) != nil {
+	if anonymous.Spend(v.ctx, anonymous.Handshake) != nil {
 		return "", errBusy
 	}
-	leave, err := v.takeTurn(v.console.logins, stranger.Address(v.r.RemoteAddr))
+	leave, err := v.takeTurn(v.console.logins, anonymous.Address(v.r.RemoteAddr))
 	if err != nil {
 		return "", err
 	}

@@ -47,7 +47,7 @@ func (v *visit) longestWaiter() string {
 // finding has the ways to mend what is wrong.
 type finding struct {
 	apitype.Finding
-	Mend *action
+	Fix  *action
 	Open choice // the page with the details
 }
 
@@ -79,7 +79,7 @@ func (v *visit) finding(f apitype.Finding) finding {
 	}
 	for _, verb := range []string{"retry", "resume"} {
 		if a := v.emitterAction(verb, f.Channel, f.Emitter); a.Command == f.Command {
-			out.Mend = &a
+			out.Fix = &a
 		}
 	}
 	return out

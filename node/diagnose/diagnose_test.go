@@ -221,7 +221,7 @@ func TestAnOldBacklogAloneDoesNotMakeAnEmitterHeld(t *testing.T) {
 	}{
 		{"it was just resumed", nil, apitype.EmitterUnknown},
 		{"it has just started", &emit.Status{RunsFor: time.Second}, apitype.EmitterOK},
-		{"it does nothing", &emit.Status{RunsFor: time.Hour}, apitype.EmitterHeld},
+		{"it does nothing", &emit.Status{RunsFor: time.Hour}, apitype.EmitterBlocked},
 		{"it waits between probes", &emit.Status{RunsFor: time.Hour, Down: true, LastFailure: failed(0)}, apitype.EmitterDown},
 		{"a 503 has a Retry-After", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(503)}, apitype.EmitterDown},
 		{"every response is a 429", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(429)}, apitype.EmitterSlowed},

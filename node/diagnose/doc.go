@@ -12,6 +12,6 @@
 // The findings cover the conditions of the alert rules: each names its alerts, and a test compares the lists. They come
 // sooner, because somebody is already looking.
 //
-// The package changes nothing, except for an operator's retry and test of an emitter (acts.go). Roles and the audit trail
+// The package changes nothing, except for an operator's retry and test of an emitter (actions.go). Roles and the audit trail
 // are left to node/api.
 package diagnose

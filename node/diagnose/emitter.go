@@ -31,7 +31,7 @@ func (e *emitter) String() string { return e.Channel + "/" + e.Name }
 // byTrouble orders the states.
 var byTrouble = []string{
 	apitype.EmitterOK, apitype.EmitterSlowed, apitype.EmitterFailing, apitype.EmitterPaused, apitype.EmitterUnknown,
-	apitype.EmitterParked, apitype.EmitterDown, apitype.EmitterHeld,
+	apitype.EmitterParked, apitype.EmitterDown, apitype.EmitterBlocked,
 }
 
 func (e *emitter) trouble() int {
@@ -134,15 +134,15 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 	case owner != "" && v.reports[owner] == nil:
 		return apitype.EmitterUnknown, "its owner " + owner + " does not respond", since
 	case s.Blocked != "":
-		return apitype.EmitterHeld, s.Blocked, since
+		return apitype.EmitterBlocked, s.Blocked, since
 	case owner == "" && v.waited(e) > startsWithin:
-		return apitype.EmitterHeld, "no node is fit to run it", since
+		return apitype.EmitterBlocked, "no node is fit to run it", since
 	case !e.runs && e.Ledger.Pending > 0:
 		return apitype.EmitterUnknown, "it is starting", since
 	case failing && s.Down && s.LastFailure.Status != http.StatusTooManyRequests:
 		return apitype.EmitterDown, s.LastFailure.Reason, s.FailingSince.UTC()
 	case v.stalled(e):
-		return apitype.EmitterHeld, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
+		return apitype.EmitterBlocked, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
 	case e.ParkedKeys > 0:
 		return apitype.EmitterParked, words.Count(e.ParkedKeys, "order key") + " parked", since
 	case failing && (s.Limited > 0 || s.Pace > 0) && s.LastFailure.Status < 500:

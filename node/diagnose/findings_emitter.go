@@ -55,7 +55,7 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	var k kind
 	critical, auth := false, e.status.LastFailure != nil && e.status.LastFailure.Class == delivery.ClassAuth
 	switch {
-	case e.State == apitype.EmitterHeld:
+	case e.State == apitype.EmitterBlocked:
 		k = emitterHeld
 		critical = true
 		f.Title = e.String() + " is blocked"

@@ -101,7 +101,7 @@ func (s *Service) Emitter(ctx context.Context, channel, name string, consumer Ma
 			out.Findings = append(out.Findings, f)
 		}
 	}
-	out.Backlog = new(v.backlog(&all[i]).Answer())
+	out.Backlog = new(v.backlog(&all[i]).Response())
 	out.Findings = ranked(out.Findings)
 	if left, grows := v.secondsLeft(&all[i]); grows {
 		out.Backlog.CoversSeconds = new(math.Floor(left))

@@ -101,7 +101,7 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (out []found, complete 
 	}
 	for ; index >= first; index-- {
 		e, err := s.reader.Step(ctx, index)
-		if err != nil && (cores.Step(ctx) != nil || errors.Is(err, logread.ErrUnanswered)) {
+		if err != nil && (cores.Step(ctx) != nil || errors.Is(err, logread.ErrNoResponse)) {
 			return out, false, nil
 		}
 		var gone *logread.GoneError

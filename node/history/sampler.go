@@ -23,11 +23,11 @@ type Sampler struct {
 	Current func() bool
 	// Statuses describes the emitters that this node runs.
 	Statuses func(context.Context) map[Series]emit.Status
-	// HasRoom reports whether the log can spare the disk space for the file.
-	HasRoom func() bool
-	FS      vfs.FS
-	Path    string
-	Logger  *slog.Logger
+	// HasSpace reports whether the log can spare the disk space for the file.
+	HasSpace func() bool
+	FS       vfs.FS
+	Path     string
+	Logger   *slog.Logger
 
 	// The previous reading. counts is nil if there is none to compare with.
 	at        time.Time
@@ -44,7 +44,7 @@ func (s *Sampler) Run(ctx context.Context) {
 	}
 	saved, failures := time.Now(), loop.Failures{Log: s.Logger, Action: "save the history of rates"}
 	saveAfter := func(d time.Duration) {
-		if time.Since(saved) >= d && s.HasRoom() {
+		if time.Since(saved) >= d && s.HasSpace() {
 			saved = time.Now()
 			failures.Note(context.WithoutCancel(ctx), s.Rings.save(s.FS, s.Path))
 		}

@@ -123,6 +123,6 @@ func TestAParserGetsNoBufferBeyondTheLimit(t *testing.T) {
 	buffer, err = body.Grow(buffer, 600)
 	require.NoError(t, err, "the old buffer no longer counts")
 	_, err = body.Grow(buffer, 601)
-	require.ErrorIs(t, err, ErrNoRoom)
+	require.ErrorIs(t, err, ErrNoCapacity)
 	require.True(t, a.Crowded())
 }

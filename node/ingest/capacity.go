@@ -24,8 +24,8 @@ func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand) err
 	if err := s.checkBacklog(ch, stats); err != nil {
 		return err
 	}
-	if err := retention.CheckShare(s.deps.Machine, stats, ch, demand); err != nil {
-		return &Error{ShareFull, err}
+	if err := retention.CheckQuota(s.deps.Machine, stats, ch, demand); err != nil {
+		return &Error{QuotaFull, err}
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 	}
 	err := fmt.Errorf("the request has %d invalid events, but channel %s has reached its quota of the open dead letters, %d of %d; "+
 		"send valid events, replay or discard its dead letters, or raise dead_letter.max_open", events, ch.Name, own.Letters, s.deps.MaxOpen)
-	return &Error{ShareFull, &PoisonError{err, slices.Index(poison, true)}}
+	return &Error{QuotaFull, &PoisonError{err, slices.Index(poison, true)}}
 }
 
 // dedupFull names the dedup limit that a request has hit.

@@ -126,7 +126,7 @@ func (s *Service) refusal(channel string, status command.Status) error {
 		ch, _ := s.deps.Machine.Channel(channel)
 		return dedupFull(ch)
 	}
-	return refuse(Refused, "%v", status)
+	return refuse(Rejected, "%v", status)
 }
 
 // catchUp waits until this node has applied everything that was committed before the call.

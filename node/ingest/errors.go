@@ -41,15 +41,15 @@ const (
 	OffsetOwned                      // the offset belongs to one of the channel's sources
 	TooManyOffsets                   // the channel cannot store another offset
 	BadSchema                        // this node cannot compile the channel's schema
-	Refused                          // the state machine gave an unexpected status
+	Rejected                         // the state machine gave an unexpected status
 
 	OverQuota      // the producer has used up its quota; Err is an *access.OverQuota
-	NoRoom         // the running requests have reached a limit of Config, or the caller's share of it
+	NoCapacity     // the running requests have reached a limit of Config, or the caller's share of it
 	Busy           // no core became free before the deadline
 	OutOfTime      // the deadline passed during the checks
 	StorageFull    // the disk or the log has no room
 	BacklogFull    // an emitter has too much undelivered
-	ShareFull      // the channel has its share of the log or of the dead letters
+	QuotaFull      // the channel has its share of the log or of the dead letters
 	DedupFull      // the channel's dedup window has no room
 	SpecChanged    // the channel's spec kept changing
 	SecretUnusable // this node cannot use a secret of the channel, and the other one did not match

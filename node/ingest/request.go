@@ -28,7 +28,7 @@ type Request struct {
 }
 
 // Enter admits a producer's request before its events are read, so that a flood costs the node no parsing. It fails
-// with OverQuota or NoRoom. After success the caller must call Leave.
+// with OverQuota or NoCapacity. After success the caller must call Leave.
 func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
 	if over := p.Access.Charge(p.Actor, 0, 0); over != nil {
 		s.events.countRejected(unreadRequest)
@@ -37,7 +37,7 @@ func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
 	room, ok := s.Producers.Enter(p.Actor.Name)
 	if !ok {
 		s.events.countRejected(unreadRequest)
-		return Request{}, s.NoRoomError()
+		return Request{}, s.NoCapacityError()
 	}
 	cores.Exempt(ctx)
 	return Request{service: s, producer: p, room: room, awaitsEvents: true}, nil
@@ -51,7 +51,7 @@ func (s *Service) EnterWebhook(address string, makeRoom func() bool) (Request, e
 			return Request{service: s, room: room}, nil
 		}
 		if !makeRoom() {
-			return Request{}, s.NoRoomError()
+			return Request{}, s.NoCapacityError()
 		}
 	}
 }
@@ -71,7 +71,7 @@ func (r *Request) admit(ctx context.Context, channel string, offset *event.Offse
 	r.awaitsEvents = false
 	bytes, ok := r.room.keep(ctx, events)
 	if !ok {
-		return 0, r.service.NoRoomError()
+		return 0, r.service.NoCapacityError()
 	}
 	p := &r.producer
 	forbidden := p.Access.Sources(p.Actor, channel).Check(offset, events)

@@ -10,8 +10,8 @@ import (
 	"penstock/internal/cores"
 )
 
-// ErrNoRoom means that running requests use all of limits.in_flight_bytes, or all of the caller's share.
-var ErrNoRoom = errors.New("no capacity for the body")
+// ErrNoCapacity means that running requests use all of limits.in_flight_bytes, or all of the caller's share.
+var ErrNoCapacity = errors.New("no capacity for the body")
 
 // Reservation is the memory counted for one body. It grows as bytes arrive and ignores Content-Length, so a slow
 // sender cannot block memory that it does not use. It belongs to one goroutine.
@@ -119,7 +119,7 @@ func (b Body) Work(n int) error { return cores.Spend(b.ctx, n) }
 // Grow implements event.Allocator.
 func (b Body) Grow(buffer []byte, size int) ([]byte, error) {
 	if !b.room.Resize(b.room.bytes + int64(size-cap(buffer))) {
-		return nil, ErrNoRoom
+		return nil, ErrNoCapacity
 	}
 	b.room.buffer = int64(size)
 	return b.room.body.grow(buffer, size), nil

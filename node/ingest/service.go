@@ -96,10 +96,11 @@ func (s *Service) Config() Config { return *s.cfg.Load() }
 // Limits returns the current limits for parsing a request or a record.
 func (s *Service) Limits() event.Limits { return s.cfg.Load().Limits }
 
-// NoRoomError returns an error with the reason NoRoom, which names the limits. An entrance shows it for ErrNoRoom.
-func (s *Service) NoRoomError() error {
+// NoCapacityError returns an error with the reason NoCapacity, which names the limits. An entrance shows it for
+// ErrNoCapacity.
+func (s *Service) NoCapacityError() error {
 	cfg := s.cfg.Load()
-	return refuse(NoRoom, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its quota",
+	return refuse(NoCapacity, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its quota",
 		cfg.InFlight, cfg.InFlightBytes)
 }
 

@@ -7,9 +7,9 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/anonymous"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
-	"penstock/internal/stranger"
 	"penstock/node/ingest/inbound"
 	"penstock/node/ingest/intake"
 )
@@ -94,7 +94,7 @@ func (r *Request) keepElements(ctx context.Context, events []event.Event, makeRo
 	size := bytesOf(events)
 	for !r.room.raise(size) {
 		if !makeRoom() {
-			return r.service.NoRoomError()
+			return r.service.NoCapacityError()
 		}
 	}
 	return spend(ctx, size)
@@ -112,7 +112,7 @@ func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inboun
 	}
 	switch err := request.Verify(ch.Spec.Inbound, keys); {
 	case err == nil:
-		stranger.Vouch(ctx)
+		anonymous.MarkAuthenticated(ctx)
 		return nil
 	case unusable != nil:
 		return refuse(SecretUnusable, "this node cannot use a secret of the channel; its log has the reason")

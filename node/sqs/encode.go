@@ -10,8 +10,8 @@ import (
 	"slices"
 )
 
-// Answer is the end of a request: a result of Request.Do, or an error.
-type Answer struct {
+// Response is the end of a request: a result of Request.Do, or an error.
+type Response struct {
 	Action    string // of the result
 	Result    any
 	Err       error
@@ -19,7 +19,7 @@ type Answer struct {
 }
 
 // Encode writes the body of an answer to r, sets its headers, and returns its status.
-func Encode(body *bytes.Buffer, h http.Header, r *http.Request, a Answer) (status int) {
+func Encode(body *bytes.Buffer, h http.Header, r *http.Request, a Response) (status int) {
 	h["X-Amzn-Requestid"] = []string{a.RequestID}
 	if speaksJSON(r) {
 		a.writeJSON(body, h)
@@ -43,7 +43,7 @@ func (k Kind) fault() string {
 }
 
 // The encoders cannot fail for these types and a buffer.
-func (a Answer) writeJSON(body *bytes.Buffer, h http.Header) {
+func (a Response) writeJSON(body *bytes.Buffer, h http.Header) {
 	h["Content-Type"] = typeJSON
 	switch {
 	case a.Err != nil:
@@ -58,7 +58,7 @@ func (a Answer) writeJSON(body *bytes.Buffer, h http.Header) {
 	_ = e.Encode(a.Result)
 }
 
-func (a Answer) writeXML(body *bytes.Buffer, h http.Header) {
+func (a Response) writeXML(body *bytes.Buffer, h http.Header) {
 	h["Content-Type"] = typeXML
 	body.WriteString(xml.Header)
 	e, root := xml.NewEncoder(body), element(a.Action+"Response")

@@ -62,9 +62,9 @@ type Queue struct {
 
 // Sent is a committed event, or the reason why the channel has refused it alone.
 type Sent struct {
-	ID       string
-	Position event.Position
-	Refusal  error
+	ID        string
+	Position  event.Position
+	Rejection error
 }
 
 // Leased is a received event.

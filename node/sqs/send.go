@@ -40,7 +40,7 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 	sent, err := c.engine.Send(ctx, c.queue, events, len(entries)-len(events))
 	for i, s := range sent {
 		valid[i].MessageID = s.ID
-		valid[i].err = s.Refusal
+		valid[i].err = s.Rejection
 		if c.queue.FIFO() {
 			valid[i].SequenceNumber = sequenceNumber(s.Position)
 		}

@@ -76,7 +76,7 @@ func post(target string) *http.Request {
 
 // serve speaks Query if target is empty. It wants a well-formed answer, and no fault of the server.
 func (e *echo) serve(target, body string, out any) (status int) {
-	var a Answer
+	var a Response
 	q, err := Decode(post(target), []byte(body))
 	if a.Err = err; err == nil {
 		q.Caller, a.Action = "test", q.Action

@@ -37,8 +37,8 @@ func (s *Storage) auditRecovery(ctx context.Context, trail *audit.Trail, due str
 	if err != nil {
 		s.log.Error("cannot read a recovery report; its audit record will have no details", "file", due, "error", err)
 	}
-	act := audit.Act{
-		Actor: r.Actor, Action: "cluster.recover", Reason: r.Reason, RequestID: filepath.Base(strings.TrimSuffix(due, auditDue)), Targets: []string{s.cfg.Node.ID},
+	act := audit.Action{
+		Actor: r.Actor, Name: "cluster.recover", Reason: r.Reason, RequestID: filepath.Base(strings.TrimSuffix(due, auditDue)), Targets: []string{s.cfg.Node.ID},
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

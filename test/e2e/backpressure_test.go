@@ -161,12 +161,12 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	}
 
 	for _, want := range []string{"failed", "delivered"} {
-		res, err := c.Replay(ctx, apitype.ActRequest{IDs: []string{parked[1].ID}})
+		res, err := c.Replay(ctx, apitype.ActionRequest{IDs: []string{parked[1].ID}})
 		require.NoError(t, err)
 		require.Equal(t, map[string]int{want: 1}, res.Counts)
 		mended.Store(true)
 	}
-	res, err := c.Discard(ctx, apitype.ActRequest{IDs: []string{parked[0].ID, retrying.DeadLetterID}, Reason: "test orders"})
+	res, err := c.Discard(ctx, apitype.ActionRequest{IDs: []string{parked[0].ID, retrying.DeadLetterID}, Reason: "test orders"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"discarded": 2}, res.Counts)
 	ledger := waitDelivered(t, c, "orders", 30*time.Second)

@@ -95,7 +95,7 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 		if err != nil || len(open) == 0 {
 			return err
 		}
-		result, err := c.Replay(ctx, apitype.ActRequest{IDs: []string{open[0].ID}})
+		result, err := c.Replay(ctx, apitype.ActionRequest{IDs: []string{open[0].ID}})
 		return fmt.Errorf("replay: %+v, %v", result, err)
 	})
 	require.Greater(t, hook.count(), attempts)

@@ -87,7 +87,7 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 				for _, l := range letters[:min(len(letters), 20)] {
 					ids = append(ids, l.ID)
 				}
-				_, _ = c.Replay(ctx, apitype.ActRequest{IDs: ids})
+				_, _ = c.Replay(ctx, apitype.ActionRequest{IDs: ids})
 			}
 		})
 	}

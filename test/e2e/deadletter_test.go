@@ -173,7 +173,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 
 	b.receiver.Script("it")
 	through := b.other(lost, next).client() // not the owner: it is forwarded
-	res, err := through.Replay(context.Background(), apitype.ActRequest{IDs: append([]string{"0123"}, b.ids...), Reason: "mended"})
+	res, err := through.Replay(context.Background(), apitype.ActionRequest{IDs: append([]string{"0123"}, b.ids...), Reason: "mended"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"delivered": 30, "not_found": 1}, res.Counts, "%v", res.Results)
 	b.sameIDs()
@@ -202,12 +202,12 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	asked := b.other(owner).client()
 	b.receiver.Script("it", destination.Step{Fault: destination.Hang})
 	type result struct {
-		res apitype.ActResult
+		res apitype.ActionResult
 		err error
 	}
 	done := make(chan result, 1)
 	go func() {
-		res, err := asked.Replay(context.Background(), apitype.ActRequest{IDs: b.ids, Reason: "try"})
+		res, err := asked.Replay(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "try"})
 		done <- result{res, err}
 	}()
 	eventually(t, 10*time.Second, "attempts are under way", func() error {
@@ -249,7 +249,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		if len(open) == 0 {
 			return nil
 		}
-		res, err := b.c.Replay(context.Background(), apitype.ActRequest{IDs: open})
+		res, err := b.c.Replay(context.Background(), apitype.ActionRequest{IDs: open})
 		if err == nil {
 			err = fmt.Errorf("%v", res.Counts)
 		}
@@ -275,9 +275,9 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 			p.kill()
 		}
 	}
-	_, err := owner.client().Replay(context.Background(), apitype.ActRequest{IDs: b.ids})
+	_, err := owner.client().Replay(context.Background(), apitype.ActionRequest{IDs: b.ids})
 	require.Error(t, err)
-	_, err = owner.client().Discard(context.Background(), apitype.ActRequest{IDs: b.ids, Reason: "x"})
+	_, err = owner.client().Discard(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "x"})
 	require.Error(t, err)
 	time.Sleep(2 * time.Second)
 	require.Empty(t, b.receiver.Received("it"))

@@ -208,7 +208,7 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 		eventually(t, 60*time.Second, name+" is delivered", func() error {
 			d := delivery(name, "one")
 			if d.State == "dead" {
-				_, _ = b.c.Replay(ctx, apitype.ActRequest{IDs: []string{d.DeadLetterID}})
+				_, _ = b.c.Replay(ctx, apitype.ActionRequest{IDs: []string{d.DeadLetterID}})
 			}
 			if d.State != "delivered" {
 				return fmt.Errorf("%+v", d)
@@ -250,7 +250,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		res, err := asked.Replay(ctx, apitype.ActRequest{IDs: b.ids, Reason: "mended"})
+		res, err := asked.Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "mended"})
 		t.Logf("the replay whose owner died: %v %v", res.Counts, err)
 	}()
 	eventually(t, 20*time.Second, "20 are sent", func() error {
@@ -266,7 +266,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	b.owner(owner)
 	resolved := 0
 	eventually(t, time.Minute, "the rest is resumed", func() error {
-		res, err := b.c.Replay(ctx, apitype.ActRequest{IDs: b.ids})
+		res, err := b.c.Replay(ctx, apitype.ActionRequest{IDs: b.ids})
 		if err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ import (
 )
 
 // replay asks any node, until one takes the request.
-func (b *buried) replay(r apitype.ActRequest) (res apitype.ActResult) {
+func (b *buried) replay(r apitype.ActionRequest) (res apitype.ActionResult) {
 	b.t.Helper()
 	eventually(b.t, 30*time.Second, "a replay is taken", func() (err error) {
 		res, err = b.c.Replay(context.Background(), r)
@@ -45,7 +45,7 @@ func (b *buried) trail(action string) (all []apitype.AuditRecord) {
 	return all
 }
 
-func statusOf(r apitype.ActResult) map[string]string {
+func statusOf(r apitype.ActionResult) map[string]string {
 	m := map[string]string{}
 	for _, s := range r.Results {
 		m[s.ID] = s.Status
@@ -75,7 +75,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	require.Len(t, b.receiver.Received("it"), 24, "nothing was sent")
 
 	// One resolved by a discard, before.
-	res, err := b.c.Discard(ctx, apitype.ActRequest{IDs: b.ids[:1], Reason: "a test order"})
+	res, err := b.c.Discard(ctx, apitype.ActionRequest{IDs: b.ids[:1], Reason: "a test order"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"discarded": 1}, res.Counts)
 	e := b.ledger(b.c)
@@ -85,7 +85,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 
 	// Paused: nothing is sent, and the answer says why.
 	require.NoError(t, b.c.PauseEmitter(ctx, "orders", "billing", true, "look first"))
-	res = b.replay(apitype.ActRequest{IDs: b.ids[1:2]})
+	res = b.replay(apitype.ActionRequest{IDs: b.ids[1:2]})
 	require.Equal(t, "forbidden", res.Results[0].Status)
 	require.Contains(t, res.Results[0].Detail, "paused")
 	require.NoError(t, b.c.PauseEmitter(ctx, "orders", "billing", false, ""))
@@ -94,7 +94,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	b.receiver.Script("it")
 	ids := []string{b.ids[0], b.ids[1], b.ids[1], foreign, "no id at all", b.ids[2]}
 	eventually(t, 30*time.Second, "the emitter runs again", func() error {
-		res = b.replay(apitype.ActRequest{IDs: ids, Reason: "mended"})
+		res = b.replay(apitype.ActionRequest{IDs: ids, Reason: "mended"})
 		if s := statusOf(res)[b.ids[1]]; s == "failed" { // certainly not sent: it is starting
 			return fmt.Errorf("%v", res.Results)
 		}
@@ -128,7 +128,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 		c := p.client()
 		group.Go(func() {
 			for range 3 {
-				res, err := c.Replay(ctx, apitype.ActRequest{IDs: b.ids[3:13]})
+				res, err := c.Replay(ctx, apitype.ActionRequest{IDs: b.ids[3:13]})
 				if err != nil {
 					continue
 				}
@@ -155,7 +155,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	waitOwned(t, b.c, "orders")
 	b.receiver.Script("it", destination.Step{Status: 500})
 	eventually(t, 30*time.Second, "the other emitter delivers the replay", func() error {
-		res = b.replay(apitype.ActRequest{IDs: b.ids[13:14], To: "second"})
+		res = b.replay(apitype.ActionRequest{IDs: b.ids[13:14], To: "second"})
 		if s := res.Results[0].Status; s != "delivered" && s != "resolved" {
 			return fmt.Errorf("%v", res.Results)
 		}
@@ -165,13 +165,13 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	got := b.receiver.Received("second")
 	require.Len(t, got, 1)
 	require.Equal(t, b.first[got[0].ID].BatchID, got[0].BatchID)
-	res = b.replay(apitype.ActRequest{IDs: b.ids[14:15], To: "nobody"})
+	res = b.replay(apitype.ActionRequest{IDs: b.ids[14:15], To: "nobody"})
 	require.Equal(t, "failed", res.Results[0].Status)
 	require.Contains(t, res.Results[0].Detail, `no such emitter "nobody"`)
 
 	// A dry run attempts nothing and needs no intent.
 	before := len(b.trail("dlq.replay"))
-	res = b.replay(apitype.ActRequest{IDs: b.ids[14:16], DryRun: true})
+	res = b.replay(apitype.ActionRequest{IDs: b.ids[14:16], DryRun: true})
 	require.Equal(t, map[string]int{"would_replay": 2}, res.Counts)
 	require.Len(t, b.trail("dlq.replay"), before)
 	b.sameIDs()
@@ -236,12 +236,12 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	asked := b.other(owner, leader)
 	b.receiver.Script("it", destination.Step{Delay: destination.Duration(time.Second)})
 	type result struct {
-		res apitype.ActResult
+		res apitype.ActionResult
 		err error
 	}
 	done := make(chan result, 1)
 	go func() {
-		res, err := asked.client().Replay(ctx, apitype.ActRequest{IDs: b.ids, Reason: "mended"})
+		res, err := asked.client().Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "mended"})
 		done <- result{res, err}
 	}()
 	eventually(t, 20*time.Second, "attempts are under way", func() error {
@@ -272,7 +272,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 			open = append(open, l.ID)
 		}
 		if len(open) > 0 {
-			res, err := b.c.Replay(ctx, apitype.ActRequest{IDs: open})
+			res, err := b.c.Replay(ctx, apitype.ActionRequest{IDs: open})
 			return fmt.Errorf("%v %v", res.Counts, err)
 		}
 		for _, id := range b.ids {
@@ -326,7 +326,7 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 		return nil
 	})
 	ids := []string{list()[0].ID, list()[1].ID}
-	res := b.replay(apitype.ActRequest{IDs: ids[1:]}) // a failed manual replay exceeds max_retries by one
+	res := b.replay(apitype.ActionRequest{IDs: ids[1:]}) // a failed manual replay exceeds max_retries by one
 	require.Equal(t, "failed", res.Results[0].Status)
 	sends := len(b.receiver.Received("it"))
 	require.Equal(t, 2+2*2+1, sends)
@@ -354,7 +354,7 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	}
 	b.receiver.Script("it")
 	eventually(t, 30*time.Second, "a manual replay works", func() error {
-		res := b.replay(apitype.ActRequest{IDs: ids})
+		res := b.replay(apitype.ActionRequest{IDs: ids})
 		if res.Counts["delivered"]+res.Counts["resolved"] != 2 {
 			return fmt.Errorf("%v", res.Results)
 		}
@@ -363,8 +363,8 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{State: "poison"}})
 	require.NoError(t, err)
 	require.Len(t, letters, 1)
-	require.Equal(t, "forbidden", b.replay(apitype.ActRequest{IDs: []string{letters[0].ID}}).Results[0].Status, "poison needs force")
-	require.Equal(t, "delivered", b.replay(apitype.ActRequest{IDs: []string{letters[0].ID}, Force: true}).Results[0].Status)
+	require.Equal(t, "forbidden", b.replay(apitype.ActionRequest{IDs: []string{letters[0].ID}}).Results[0].Status, "poison needs force")
+	require.Equal(t, "delivered", b.replay(apitype.ActionRequest{IDs: []string{letters[0].ID}, Force: true}).Results[0].Status)
 	e := b.ledger(b.c)
 	require.EqualValues(t, 3, e.Delivered)
 }

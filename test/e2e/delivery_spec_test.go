@@ -95,7 +95,7 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 			return err
 		}
 		if ids := ids(letters); len(ids) > 0 {
-			_, _ = b.c.Replay(ctx, apitype.ActRequest{IDs: ids[:min(50, len(ids))]})
+			_, _ = b.c.Replay(ctx, apitype.ActionRequest{IDs: ids[:min(50, len(ids))]})
 		}
 		if e := b.ledger(b.c); e.Delivered != sent {
 			return fmt.Errorf("%+v", e)

@@ -128,7 +128,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 		if list := s.look(); len(list) > 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 			defer cancel()
-			_, _ = s.c.Replay(ctx, apitype.ActRequest{IDs: []string{list[pick(len(list))].ID}})
+			_, _ = s.c.Replay(ctx, apitype.ActionRequest{IDs: []string{list[pick(len(list))].ID}})
 		}
 		pause()
 	}
@@ -174,7 +174,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 			ids = append(ids, l.ID)
 		}
 		if len(ids) > 0 {
-			_, _ = s.c.Replay(context.Background(), apitype.ActRequest{IDs: ids[:min(len(ids), 50)]})
+			_, _ = s.c.Replay(context.Background(), apitype.ActionRequest{IDs: ids[:min(len(ids), 50)]})
 		}
 		if e = s.ledger(s.c); e.Delivered != uint64(s.sent) {
 			return fmt.Errorf("%+v of %d", e, s.sent)

@@ -128,7 +128,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 		}
 	}
 	require.Len(t, batches, 4)
-	require.Equal(t, map[string]int{"delivered": 12}, b.replay(apitype.ActRequest{IDs: b.ids}).Counts)
+	require.Equal(t, map[string]int{"delivered": 12}, b.replay(apitype.ActionRequest{IDs: b.ids}).Counts)
 	replayed := b.receiver.Received("it")
 	require.Len(t, replayed, 4, "a replay keeps the original batch together")
 	for _, r := range replayed {
@@ -207,7 +207,7 @@ func TestNodeCleansUpADirtyVolume(t *testing.T) {
 		b.ids = append(b.ids, id)
 	}
 	eventually(t, 30*time.Second, "replayable", func() error {
-		res := b.replay(apitype.ActRequest{IDs: b.ids})
+		res := b.replay(apitype.ActionRequest{IDs: b.ids})
 		if res.Counts["delivered"]+res.Counts["resolved"] != 8 {
 			return fmt.Errorf("%v", res.Results)
 		}
@@ -310,7 +310,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	owner := b.owner(nil)
 	// The file system becomes read-only, so newly opened files cannot be written.
 	eventually(t, time.Minute, "the active file is sealed, since a replay failed", func() error {
-		b.replay(apitype.ActRequest{IDs: ids(mustLetters(t, b))})
+		b.replay(apitype.ActionRequest{IDs: ids(mustLetters(t, b))})
 		if owner = b.owner(nil); owner == nil {
 			return fmt.Errorf("no owner")
 		}

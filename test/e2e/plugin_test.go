@@ -75,7 +75,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 	letters, err := c.DeadLetters(t.Context(), client.DeadLetterFilter{})
 	require.NoError(t, err)
 	for _, l := range letters {
-		_, err := c.Replay(t.Context(), apitype.ActRequest{IDs: []string{l.ID}, Force: true, Reason: "test"})
+		_, err := c.Replay(t.Context(), apitype.ActionRequest{IDs: []string{l.ID}, Force: true, Reason: "test"})
 		require.NoError(t, err)
 	}
 	text, err := os.ReadFile(journal)

@@ -60,7 +60,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 		}
 		return err
 	})
-	_, err = c.Replay(ctx, apitype.ActRequest{IDs: []string{letters[0].ID}})
+	_, err = c.Replay(ctx, apitype.ActionRequest{IDs: []string{letters[0].ID}})
 	require.NoError(t, err)
 	_, err = c.PutChannel(ctx, "numbers", channelSpec("numbers", counterSource(upstream)), client.PutOptions{})
 	require.NoError(t, err)

@@ -181,7 +181,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	stuck.answer(200)
 	gone.answer(200)
 	waitDelivered(t, c, "stuck", 60*time.Second)
-	res, err := c.Replay(ctx, apitype.ActRequest{IDs: letters, Reason: "mended"})
+	res, err := c.Replay(ctx, apitype.ActionRequest{IDs: letters, Reason: "mended"})
 	require.NoError(t, err, "%+v", res)
 	require.Empty(t, dead())
 	delivered := map[string]int{}

@@ -84,7 +84,7 @@ func TestAFilterSelectsEventsAndKeepsTooCostlyOnesAsPoison(t *testing.T) {
 
 	letters, err := c.DeadLetters(t.Context(), client.DeadLetterFilter{})
 	require.NoError(t, err)
-	_, err = c.Replay(t.Context(), apitype.ActRequest{IDs: ids(letters), Force: true, IgnoreFilter: true})
+	_, err = c.Replay(t.Context(), apitype.ActionRequest{IDs: ids(letters), Force: true, IgnoreFilter: true})
 	require.NoError(t, err)
 	require.Equal(t, map[string]bool{"wanted": true, "costly": true}, hook.takenIDs(t))
 }

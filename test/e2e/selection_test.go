@@ -33,7 +33,7 @@ func lettersOf(t *testing.T, c *client.Client, emitter string, n uint64) []apity
 }
 
 // replayed repeats a replay while its emitter starts, and returns the statuses.
-func replayed(t *testing.T, c *client.Client, r apitype.ActRequest) (result apitype.ActResult) {
+func replayed(t *testing.T, c *client.Client, r apitype.ActionRequest) (result apitype.ActionResult) {
 	t.Helper()
 	eventually(t, 30*time.Second, "the emitter takes a replay", func() (err error) {
 		if result, err = c.Replay(t.Context(), r); err == nil && result.Counts["failed"] > 0 {
@@ -57,7 +57,7 @@ func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 	for emitter, want := range map[string]map[string]int{
 		"acme": {"delivered": 2, "filtered": 1}, "globex": {"delivered": 1, "filtered": 2}, "pings": {"filtered": 3},
 	} {
-		require.Equal(t, want, replayed(t, c, apitype.ActRequest{IDs: ids(lettersOf(t, c, emitter, 3)), Force: true}).Counts, emitter)
+		require.Equal(t, want, replayed(t, c, apitype.ActionRequest{IDs: ids(lettersOf(t, c, emitter, 3)), Force: true}).Counts, emitter)
 		waitRow(t, c, emitter, func(r apitype.LedgerRow) bool { return r.Poison == 0 && r.Filtered == uint64(want["filtered"]) })
 	}
 	require.Equal(t, map[string]bool{"unknown": true, "invalid": true}, acme.takenIDs(t))
@@ -78,13 +78,13 @@ func TestAnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
 	letters := ids(lettersOf(t, c, "all", 2))
 	putOrders(t, c, "", all, webhookEmitter("acme", other.url(), `"filter":"data.tenant == 'acme'","start":"latest"`))
 
-	result := replayed(t, c, apitype.ActRequest{IDs: letters, To: "acme", Force: true})
+	result := replayed(t, c, apitype.ActionRequest{IDs: letters, To: "acme", Force: true})
 	require.Equal(t, map[string]int{"delivered": 1, "forbidden": 1}, result.Counts)
 	require.Contains(t, result.Results[1].Detail, "--ignore-filter")
 	require.Equal(t, map[string]bool{"a": true}, other.takenIDs(t))
 	require.Equal(t, letters[1:], ids(lettersOf(t, c, "all", 1)))
 
-	replayed(t, c, apitype.ActRequest{IDs: letters[1:], To: "acme", IgnoreFilter: true})
+	replayed(t, c, apitype.ActionRequest{IDs: letters[1:], To: "acme", IgnoreFilter: true})
 	require.Equal(t, map[string]bool{"a": true, "g": true}, other.takenIDs(t), "and each part has a batch id of its own")
 }
 
@@ -106,7 +106,7 @@ func TestAFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	_, metrics := g.nodes[0].ask("", "GET", "/metrics", "")
 	require.Contains(t, metrics, `penstock_emit_filter_errors_total{channel="orders",emitter="big"} 3`)
 
-	request := apitype.ActRequest{IDs: ids(letters), Force: true}
+	request := apitype.ActionRequest{IDs: ids(letters), Force: true}
 	require.Equal(t, map[string]int{"forbidden": 3}, replayed(t, c, request).Counts)
 	apply("double(data.price) * 2 > 100")
 	_, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: true, Selector: apitype.Selector{Channel: "orders", Emitter: "big"}})

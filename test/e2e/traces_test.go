@@ -119,7 +119,7 @@ func TestEachWayInMakesSpansButAStrangerMakesNone(t *testing.T) {
 		return err
 	})
 	to.answer(http.StatusOK)
-	_, err = c.Replay(t.Context(), apitype.ActRequest{IDs: []string{letters[0].ID}})
+	_, err = c.Replay(t.Context(), apitype.ActionRequest{IDs: []string{letters[0].ID}})
 	require.NoError(t, err)
 	collector.await(t, traceOf(3), "commit orders", "deliver orders", "ingest orders", "replay orders")
 

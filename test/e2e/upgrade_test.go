@@ -204,7 +204,7 @@ func (u *upgrade) checkNothingLost() {
 
 	u.receiver.Script("it")
 	eventually(t, time.Minute, "the old build's dead letters are replayed", func() error {
-		result, err := u.c.Replay(t.Context(), apitype.ActRequest{IDs: u.ids, Reason: "upgraded"})
+		result, err := u.c.Replay(t.Context(), apitype.ActionRequest{IDs: u.ids, Reason: "upgraded"})
 		if err == nil && u.ledger(u.c).Dead > 0 {
 			return fmt.Errorf("results: %v", result.Counts)
 		}
@@ -245,7 +245,7 @@ func (u *upgrade) useFeatures(channel string) {
 
 	dead := u.awaitLetters(channel, "dead", 5)
 	u.awaitLetters(channel, "parked", 1)
-	_, err = u.c.Discard(ctx, apitype.ActRequest{IDs: []string{dead[0].ID}, Reason: "test"})
+	_, err = u.c.Discard(ctx, apitype.ActionRequest{IDs: []string{dead[0].ID}, Reason: "test"})
 	require.NoError(t, err)
 	job, err := u.c.StartJob(ctx, apitype.JobRequest{Kind: apitype.JobDeadLetters, To: "copies", Selector: apitype.Selector{Channel: channel, Emitter: "failing"}})
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/stranger"
+	"penstock/internal/anonymous"
 	"penstock/internal/testkit/bubble"
 )
 
@@ -94,10 +94,10 @@ func TestPipelinedRequestsTakeTurns(t *testing.T) {
 		serve := func() (net.Conn, *bufio.Reader, *Listener) {
 			l := bubble.Listen(t, "127.0.0.1:0")
 			limited := Limit(l, Limits{10, 0, 10, 0})
-			limited.strangers = stranger.NewBudget(1)
+			limited.strangers = anonymous.NewBudget(1)
 			server := &httptest.Server{Listener: limited, Config: &http.Server{
 				ConnContext: ConnContext,
-				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { stranger.Vouch(r.Context()) }),
+				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { anonymous.MarkAuthenticated(r.Context()) }),
 					func(*http.Request) string { return "ada" }),
 			}}
 			server.Start()

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"penstock/internal/stranger"
+	"penstock/internal/anonymous"
 	"penstock/node/api"
 )
 
@@ -19,8 +19,8 @@ import (
 type limitedConn struct {
 	net.Conn
 	of      *Listener
-	address string // see stranger.Address
-	account *stranger.Account
+	address string // see anonymous.Address
+	account *anonymous.Account
 	crowded bool
 	once    sync.Once
 
@@ -130,14 +130,14 @@ type connKey struct{}
 // ConnContext lets the requests of a connection find it.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if limited, ok := c.(*limitedConn); ok {
-		return context.WithValue(stranger.With(ctx, limited.account), connKey{}, limited)
+		return context.WithValue(anonymous.With(ctx, limited.account), connKey{}, limited)
 	}
 	return ctx
 }
 
 // Handler tracks the requests on each connection. On connections above the limit it answers only health and
 // metrics requests. clientName returns "" for a request that is not authenticated. A request counts as a stranger's
-// unless next calls stranger.Vouch.
+// unless next calls anonymous.MarkAuthenticated.
 func Handler(next http.Handler, clientName func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := r.Context().Value(connKey{}).(*limitedConn)
@@ -146,13 +146,13 @@ func Handler(next http.Handler, clientName func(*http.Request) string) http.Hand
 			return
 		}
 		if c.account.Begin(c.ahead || !c.received.Load()) != nil {
-			api.RefuseConnection(w)
+			api.RejectConnection(w)
 			return
 		}
 		r = c.beginRequest(r, clientName)
 		defer c.endRequest()
 		if c.crowded && r.URL.Path != "/healthz" && r.URL.Path != "/readyz" && r.URL.Path != "/metrics" {
-			api.RefuseConnection(w)
+			api.RejectConnection(w)
 			return
 		}
 		next.ServeHTTP(w, r)

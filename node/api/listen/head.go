@@ -50,9 +50,9 @@ func limitHead(next http.Handler) http.Handler {
 		}
 		switch {
 		case fields > maxFields:
-			api.RefuseHead(w, http.StatusRequestHeaderFieldsTooLarge, "fields in the header", maxFields)
+			api.RejectHead(w, http.StatusRequestHeaderFieldsTooLarge, "fields in the header", maxFields)
 		case len(r.RequestURI) > maxTarget:
-			api.RefuseHead(w, http.StatusRequestURITooLong, "bytes in the path and the query", maxTarget)
+			api.RejectHead(w, http.StatusRequestURITooLong, "bytes in the path and the query", maxTarget)
 		default:
 			next.ServeHTTP(w, r)
 		}

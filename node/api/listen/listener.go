@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/internal/stranger"
+	"penstock/internal/anonymous"
 	"penstock/node/config"
 )
 
@@ -38,7 +38,7 @@ func LimitsOf(l config.Limits) Limits {
 // victimLocked chooses. It is safe for concurrent use.
 type Listener struct {
 	net.Listener
-	strangers *stranger.Budget
+	strangers *anonymous.Budget
 	accepted  atomic.Uint64
 
 	mu struct {
@@ -56,7 +56,7 @@ type Listener struct {
 
 // Limit wraps l. The server needs ConnContext and Handler as well.
 func Limit(l net.Listener, limits Limits) *Listener {
-	c := &Listener{Listener: l, strangers: stranger.NewBudget(runtime.GOMAXPROCS(0))}
+	c := &Listener{Listener: l, strangers: anonymous.NewBudget(runtime.GOMAXPROCS(0))}
 	c.mu.limits = limits
 	c.mu.from = map[string]int{}
 	c.mu.idle = list.New()
@@ -124,14 +124,14 @@ func (l *Listener) room() bool {
 }
 
 func (l *Listener) admit(c net.Conn) *limitedConn {
-	address := stranger.Address(c.RemoteAddr().String())
+	address := anonymous.Address(c.RemoteAddr().String())
 	for old := l.evictFor(address); old != nil; old = l.evictFor(address) {
 		_ = old.Close()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	most := l.mu.limits.Served + l.mu.limits.Crowded
-	if stranger.IsLoopback(address) {
+	if anonymous.IsLoopback(address) {
 		most += l.mu.limits.Local
 	}
 	if l.mu.from[address] >= l.mu.limits.PerAddress || l.mu.limits.Local > 0 && l.mu.open >= most {

@@ -346,7 +346,7 @@ operations:
 refine:
   Problem.committed: {enum: ["no", unknown]}
   Caller.credential: {enum: [token, oidc, cert, none]}
-  HeldRole.role: {enum: [producer, consumer, worker, viewer, operator, admin]}
+  GrantedRole.role: {enum: [producer, consumer, worker, viewer, operator, admin]}
   Channel.spec: &object {type: object, additionalProperties: true}
   Applied.spec: *object
   ChannelPreview.changes: {nullable: true}
@@ -360,7 +360,7 @@ refine:
   DeadLetter.state: &letterState {enum: [dead, poison, parked, retrying]}
   Group.state: *letterState
   ResolvedLetter.state: {enum: [replayed, discarded, filtered]}
-  ActStatus.status: {enum: [delivered, discarded, failed, not_found, resolved, in_progress, forbidden, unknown, filtered, would_replay, would_filter]}
+  ActionStatus.status: {enum: [delivered, discarded, failed, not_found, resolved, in_progress, forbidden, unknown, filtered, would_replay, would_filter]}
   Job.kind: &jobKind {enum: [dead_letters, delivered]}
   Job.state: &jobState {enum: [running, paused, cancelled, done, aborted]}
   JobChanged.state: *jobState
@@ -369,10 +369,10 @@ refine:
   Health.status: {enum: [ok, ready]}
 
   ReasonRequest.reason: *reason
-  ActRequest: {required: [ids]}
-  ActRequest.ids: {minItems: 1, maxItems: 50, items: {type: string, pattern: *hex}}
-  ActRequest.reason: *reason
-  ActRequest.to: &to {pattern: *name}
+  ActionRequest: {required: [ids]}
+  ActionRequest.ids: {minItems: 1, maxItems: 50, items: {type: string, pattern: *hex}}
+  ActionRequest.reason: *reason
+  ActionRequest.to: &to {pattern: *name}
   DiscardRequest: {required: [channel, emitter]}
   DiscardRequest.channel: *channel
   DiscardRequest.emitter: *emitter

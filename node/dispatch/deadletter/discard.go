@@ -19,7 +19,7 @@ import (
 const discarded emit.ReplayState = "discarded"
 
 // Discard gives up the dead letters in act.Targets. The notes on Replay apply here too.
-func (s *Service) Discard(ctx context.Context, act audit.Act) (a Result, err error) {
+func (s *Service) Discard(ctx context.Context, act audit.Action) (a Result, err error) {
 	groups, statuses := s.group(act.Targets)
 	if len(groups) == 0 {
 		return a, a.fill(act.Targets, statuses)
@@ -123,8 +123,8 @@ func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.D
 }
 
 func (s *Service) auditedDrop(ctx context.Context, cause string, ids []string, open map[delivery.EmitterRef][]uint64) error {
-	act := audit.Act{
-		Actor: "node:" + s.deps.NodeID, Action: audit.ActionDrop, Reason: cause + ", overflow is drop_oldest",
+	act := audit.Action{
+		Actor: "node:" + s.deps.NodeID, Name: audit.ActionDrop, Reason: cause + ", overflow is drop_oldest",
 		Targets: ids[:min(len(ids), audit.MaxTargets)],
 	}
 	var err error

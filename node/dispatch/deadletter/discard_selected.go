@@ -58,7 +58,7 @@ func eventsIn(letters []doomedLetter) (n uint64) {
 
 // DiscardDoomed gives up the letters under one audit intent. It stops early, without an error, when half of ctx's time
 // has passed. After an error that does not wrap audit.ErrNoIntent, some of them may be discarded.
-func (s *Service) DiscardDoomed(ctx context.Context, act audit.Act, selection string, d Doomed) (out apitype.Discarded, err error) {
+func (s *Service) DiscardDoomed(ctx context.Context, act audit.Action, selection string, d Doomed) (out apitype.Discarded, err error) {
 	out = d.Counts
 	if len(d.letters) == 0 {
 		return out, nil

@@ -40,7 +40,7 @@ func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 			require.NoError(t, json.Unmarshal(body, &q))
 			return answer(q)
 		}
-		a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Action: "dlq.replay", Targets: ids}, ReplayOptions{})
+		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
 		require.NoError(t, err, name)
 		require.Equal(t, map[emit.ReplayState]int{emit.ReplayUnknown: 2}, a.Counts, name)
 		rec, _ := w.Machine.AuditOf(a.Intent)
@@ -52,7 +52,7 @@ func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 		require.Positive(t, q.Within)
 		return json.Marshal(statusForAll(q.IDs, emit.ReplayDelivered, ""))
 	}
-	a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
+	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayDelivered: 3, emit.ReplayNotFound: 1}, a.Counts)
 }
@@ -120,11 +120,11 @@ func TestAReplayOfAPausedEmitterIsForbiddenAndSaysWhy(t *testing.T) {
 	}
 	e := w.Emitter("c", "e")
 	w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
-	a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Action: "dlq.replay", Targets: ids}, ReplayOptions{})
+	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayForbidden: 2}, a.Counts)
 	require.Contains(t, a.Statuses[0].Detail, "paused")
-	a, err = s.Discard(t.Context(), audit.Act{Actor: "a", Action: "dlq.discard", Reason: "r", Targets: ids[:1]})
+	a, err = s.Discard(t.Context(), audit.Action{Actor: "a", Name: "dlq.discard", Reason: "r", Targets: ids[:1]})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{discarded: 1}, a.Counts)
 }

@@ -106,7 +106,7 @@ type Result struct {
 // Replay asks the owners to replay the dead letters in act.Targets, under one audit intent. It looks the ids up
 // in this node's state, so the caller should do a linearizable read first. If there is nothing to do, it leaves
 // no record. After audit.ErrNoIntent nothing was done.
-func (s *Service) Replay(ctx context.Context, act audit.Act, o ReplayOptions) (a Result, err error) {
+func (s *Service) Replay(ctx context.Context, act audit.Action, o ReplayOptions) (a Result, err error) {
 	groups, statuses := s.group(act.Targets)
 	if err := s.checkOverride(groups, o); err != nil {
 		s.deps.Audit.Reject(ctx, act, "forbidden: ignore_filter")

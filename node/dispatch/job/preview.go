@@ -10,8 +10,8 @@ import (
 // Preview is the result of a dry run.
 type Preview struct {
 	Selected, Batches, Skipped, Gone uint64
-	Refused                          uint64 // those of Skipped that the job would count as failed
-	Refusal                          string // the reason of the first one
+	Rejected                         uint64 // those of Skipped that the job would count as failed
+	Rejection                        string // the reason of the first one
 	Oldest                           int64  // stamp of the first selected event; 0 without one
 	Complete                         bool   // the counts cover the whole range
 }
@@ -26,8 +26,8 @@ func (s *Service) Preview(ctx context.Context, j *fsm.Job, limit uint64) (p Prev
 			p.Oldest = cmp.Or(p.Oldest, st.accepted)
 		}
 		if st.refused.Failed > 0 {
-			p.Refused += st.refused.Failed
-			p.Refusal = cmp.Or(p.Refusal, st.refused.Failures[0].Reason)
+			p.Rejected += st.refused.Failed
+			p.Rejection = cmp.Or(p.Rejection, st.refused.Failures[0].Reason)
 		}
 		p.Skipped += st.results.Skipped + st.refused.Failed
 		p.Gone += st.results.Gone

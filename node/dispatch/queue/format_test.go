@@ -44,7 +44,7 @@ func TestTheFormatsKeepTheirBytes(t *testing.T) {
 	q, err := decodeRequest(fixture(t, "request.bin", asked.encode()))
 	require.NoError(t, err)
 	require.Equal(t, asked, q)
-	a, err := decodeAnswer(fixture(t, "answer.bin", sample.encode()))
+	a, err := decodeAnswer(fixture(t, "result.bin", sample.encode()))
 	require.NoError(t, err)
 	require.Equal(t, sample, a)
 	r, ok := handles.Parse(string(fixture(t, "handle.txt", []byte(handles.Of(receipt)))))

@@ -205,7 +205,7 @@ func TestAnotherHistoryIsOverwrittenOnlyByATakeOver(t *testing.T) {
 	}{"another cluster": {"b", 20}, "ahead of the log": {"a", 9}, "another value": {"a", 10}} {
 		published(t, func(t *testing.T, table *memoryTable, old *leader) {
 			l := lead(table, c.clusterID).apply(c.index, at{"p": 5, "q": 1}).run(1).apply(30, at{"p": 6}).run(5)
-			require.Contains(t, l.serve(t.Context(), Request{All: true}).result.Refusal, want)
+			require.Contains(t, l.serve(t.Context(), Request{All: true}).result.Rejection, want)
 			require.Equal(t, at{"p": 1, "q": 1}, table.positions())
 
 			require.Equal(t, Result{Generation: 2, Through: 30}, l.serve(t.Context(), Request{TakeOver: true}).result)

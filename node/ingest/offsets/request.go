@@ -20,7 +20,7 @@ type Request struct {
 type Result struct {
 	Generation uint64 `json:"generation"`
 	Through    uint64 `json:"through"`             // the table is at least as new as this index
-	Refusal    string `json:"rejection,omitempty"` // set instead of the others if a repeat would not help
+	Rejection  string `json:"rejection,omitempty"` // set instead of the others if a repeat would not help
 }
 
 type call struct {
@@ -45,7 +45,7 @@ func (p *Publisher) Publish(ctx context.Context, req Request) (res Result, err e
 
 func (p *Publisher) handlePublish(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	if p.deps.Table == nil {
-		return json.Marshal(Result{Refusal: "offsets.table is not set on the leader"})
+		return json.Marshal(Result{Rejection: "offsets.table is not set on the leader"})
 	}
 	c := call{answer: make(chan answer, 1)}
 	if err := json.Unmarshal(body, &c.Request); err != nil {
@@ -77,7 +77,7 @@ func (p *Publisher) serve(ctx context.Context, req Request) answer {
 	}
 	switch {
 	case errors.Is(p.failure, errConflict), errors.Is(p.failure, ErrWrongKeys):
-		return answer{result: Result{Refusal: p.failure.Error()}}
+		return answer{result: Result{Rejection: p.failure.Error()}}
 	case p.failure != nil:
 		return answer{err: p.failure}
 	}

@@ -290,8 +290,8 @@ func (Lease) Valid() bool { return true }
 // Lost implements cluster.Lease: it never closes.
 func (Lease) Lost() <-chan struct{} { return nil }
 
-// Acts returns the requested membership changes.
-func (b *Bed) Acts() []string {
+// Actions returns the requested membership changes.
+func (b *Bed) Actions() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return append([]string(nil), b.mu.acts...)

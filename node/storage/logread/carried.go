@@ -94,7 +94,7 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 			}
 			return Item{}, fmt.Errorf("%w at %s", ErrNoEvent, p)
 		}
-		if !errors.As(err, new(*GoneError)) && !errors.Is(err, ErrUnanswered) {
+		if !errors.As(err, new(*GoneError)) && !errors.Is(err, ErrNoResponse) {
 			return Item{}, err
 		}
 		run, ok := r.state.CarriedAt(channelIndex, p)

@@ -86,8 +86,8 @@ func (l *ClusterLog) others() []cluster.Member {
 	return slices.DeleteFunc(slices.Clone(l.members.Members()), func(m cluster.Member) bool { return m.ID == l.self })
 }
 
-// ErrUnanswered means that only a member that does not answer may have an entry.
-var ErrUnanswered = errors.New("this node lacks the entry, and a member that may have it does not respond")
+// ErrNoResponse means that only a member that does not answer may have an entry.
+var ErrNoResponse = errors.New("this node lacks the entry, and a member that may have it does not respond")
 
 // GetLog implements Log. It returns a GoneError only if no member has the entry.
 func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
@@ -103,7 +103,7 @@ func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
 		answer, err := l.ask(m, index)
 		switch {
 		case err != nil:
-			unanswered = fmt.Errorf("%w: %s: %w", ErrUnanswered, m.ID, err)
+			unanswered = fmt.Errorf("%w: %s: %w", ErrNoResponse, m.ID, err)
 		case len(answer) > 8:
 			*out = raft.Log{Index: index, Type: raft.LogType(answer[8]), Data: answer[9:]}
 			return nil

@@ -58,8 +58,8 @@ func TestANodeCallsAnEntryGoneOnlyIfEveryMemberSaysSo(t *testing.T) {
 	require.NoError(t, read(9, 0, 10, 9), "the last member has it")
 	require.NoError(t, read(3, 1), "at the horizon")
 	require.ErrorIs(t, read(2, 1), raft.ErrLogNotFound)
-	require.ErrorIs(t, read(5, 0, 6), ErrUnanswered)
-	require.ErrorIs(t, read(5, 6, 0), ErrUnanswered)
+	require.ErrorIs(t, read(5, 0, 6), ErrNoResponse)
+	require.ErrorIs(t, read(5, 6, 0), ErrNoResponse)
 	require.Equal(t, &GoneError{Index: 5, First: 6}, read(5, 6, 8))
 }
 

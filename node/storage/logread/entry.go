@@ -44,8 +44,8 @@ type Request struct {
 	Index        uint64
 	Stamp        int64
 	FirstOrdinal uint32
-	// Refused: the whole request was refused at apply and none of its events exists.
-	Refused bool
+	// Rejected: the whole request was refused at apply and none of its events exists.
+	Rejected bool
 	*event.Request
 
 	entry   int // bytes of the log entry
@@ -67,7 +67,7 @@ func (e *Entry) charge(req *Request, c *cache) *Request {
 
 // Accepted reports whether the i-th event of the request exists, that is, was not rejected at apply.
 func (req *Request) Accepted(i int) bool {
-	if req.Refused {
+	if req.Rejected {
 		return false
 	}
 	return req.rejects == nil || !req.rejects.Event(req.FirstOrdinal+uint32(i))

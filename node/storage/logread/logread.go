@@ -197,7 +197,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 		}
 		s := &Request{Index: raw.Index, Stamp: frame.Stamp, FirstOrdinal: ordinal, Request: b, entry: len(raw.Data)}
 		if rejected {
-			s.Refused = rejects.Request(requests)
+			s.Rejected = rejects.Request(requests)
 			s.rejects = &rejects
 		}
 		e.Requests = append(e.Requests, e.charge(s, r.cache))

@@ -67,7 +67,7 @@ func TestScanShowsOnlyAcceptedEvents(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, e.Commands, 4)
 	require.Len(t, e.Requests, 4)
-	require.True(t, e.Requests[2].Refused)
+	require.True(t, e.Requests[2].Rejected)
 	var counts []int
 	for _, request := range e.Requests {
 		n := 0

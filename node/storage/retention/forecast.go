@@ -11,8 +11,8 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/fairshare"
 	"penstock/internal/loop"
-	"penstock/internal/share"
 	"penstock/wal"
 )
 
@@ -37,8 +37,8 @@ func (u Usage) SecondsLeft() (float64, bool) {
 	return float64(u.Limit-min(u.Bytes, u.Limit)) / u.PerSecond, true
 }
 
-// Answer describes the limit to a client.
-func (u Usage) Answer() apitype.Usage {
+// Response describes the limit to a client.
+func (u Usage) Response() apitype.Usage {
 	out := apitype.Usage{Bytes: u.Bytes, LimitBytes: u.Limit}
 	if seconds, ok := u.SecondsLeft(); ok {
 		out.CoversSeconds = new(math.Floor(seconds))
@@ -185,7 +185,7 @@ func (f *Forecast) collectShares(ch chan<- prometheus.Metric) {
 	stats := f.log.Stats()
 	each, all := f.machine.Holdings()
 	for _, h := range each {
-		for resource, u := range map[string]share.Use{
+		for resource, u := range map[string]fairshare.Use{
 			"log": logUse(h, all, stats.RetainedBytes, stats), "carried_ranges": rangeUse(h, all),
 			"dead_letters": LetterUse(h.Rows, all.Rows, f.maxOpen), "retries": RetryUse(h.Rows, all.Rows, f.maxOpen),
 		} {

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"penstock/fsm"
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 	"penstock/internal/spec"
 	"penstock/wal"
 )
@@ -47,7 +47,7 @@ func (k *LogKeeper) dropOldest(ctx context.Context, stats wal.Stats) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
 	defer cancel()
 	err := k.dropFirst(ctx, "the log is full", losers)
-	tooMany := nearShare(each, func(h fsm.Holding) share.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })
+	tooMany := nearShare(each, func(h fsm.Holding) fairshare.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })
 	return errors.Join(err, k.dropFirst(ctx, "dead_letter.max_open reached", tooMany))
 }
 
@@ -72,10 +72,10 @@ func (k *LogKeeper) overShare(each []fsm.Holding, all fsm.Holding, s wal.Stats) 
 	if pinned < (int64(capacity(s))-reserve(s))/3*2 || k.target(s, true) > 0 { // carrying frees the space and loses nothing
 		return nil
 	}
-	if losers := nearShare(each, func(h fsm.Holding) share.Use { return rangeUse(h, all) }); len(losers) > 0 {
+	if losers := nearShare(each, func(h fsm.Holding) fairshare.Use { return rangeUse(h, all) }); len(losers) > 0 {
 		return losers
 	}
-	return nearShare(each, func(h fsm.Holding) share.Use {
+	return nearShare(each, func(h fsm.Holding) fairshare.Use {
 		u := logUse(h, all, pinned, s)
 		if s.LowWater { // there is no room for a lap, so the backlog must shrink until carrying is worthwhile
 			u.Reserve = u.Limit / 2
@@ -86,7 +86,7 @@ func (k *LogKeeper) overShare(each []fsm.Holding, all fsm.Holding, s wal.Stats) 
 
 // nearShare returns the holders that could not grow by a twelfth, the largest first. Dropping begins that early so that
 // their events need not be refused.
-func nearShare(each []fsm.Holding, use func(fsm.Holding) share.Use) []fsm.Holding {
+func nearShare(each []fsm.Holding, use func(fsm.Holding) fairshare.Use) []fsm.Holding {
 	near := slices.DeleteFunc(slices.Clone(each), func(h fsm.Holding) bool {
 		u := use(h)
 		return u.Own == 0 || u.Fits(u.Own/12)

@@ -7,9 +7,9 @@
 //
 //  1. Events held only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
-//  3. A channel whose backlog has its share of the log is refused (shares.go). With overflow: drop_oldest it loses its
+//  3. A channel whose backlog has its share of the log is refused (quotas.go). With overflow: drop_oldest it loses its
 //     oldest dead letters instead.
-//  4. A backlog that pins most of the log is carried as a whole (lap.go).
+//  4. A backlog that pins most of the log is carried as a whole (pass.go).
 //  5. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
 // Raft retains its latest entries, and the log retains everything since the older of two snapshots. A few

@@ -304,10 +304,10 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 	require.NoError(t, k.Round(context.Background()))
 	applied, _ := b.Machine.Applied()
 	require.InDelta(t, applied/2, b.Machine.Horizon(), 2)
-	require.Equal(t, []string{"snapshot "}, b.Acts())
+	require.Equal(t, []string{"snapshot "}, b.Actions())
 	require.NoError(t, k.Round(context.Background()))
 	require.InDelta(t, applied/2, b.Machine.Horizon(), 2, "the next yield waits until the dropped events are deleted")
-	require.Len(t, b.Acts(), 1)
+	require.Len(t, b.Actions(), 1)
 	l.stats.RetainedBytes, l.stats.LowWater, k.yieldedAt = 1, true, time.Time{}
 	b.Put(channel("stuck", 1, 1))
 	b.Send("stuck", "s")

@@ -43,7 +43,7 @@ func main() {
 	}
 	fmt.Println("order-0 is", delivery.State, "after", *delivery.LastStatus)
 
-	replayed := must(client.ReplayDeadLettersWithResponse(ctx, nil, ActRequest{Ids: []string{*delivery.DeadLetterId}}))
+	replayed := must(client.ReplayDeadLettersWithResponse(ctx, nil, ActionRequest{Ids: []string{*delivery.DeadLetterId}}))
 	fmt.Println("replay:", replayed.JSON200.Results[0].Status)
 
 	problem := must(client.GetLedgerWithResponse(ctx, "nothing", nil)).ApplicationproblemJSON404

@@ -27,7 +27,7 @@ while (delivery := explain_event.sync("order-0", client=client).events[0].delive
     time.sleep(0.02)
 print("order-0 is", delivery.state, "after", delivery.last_status)
 
-replayed = replay_dead_letters.sync(client=client, body=m.ActRequest(ids=[delivery.dead_letter_id]))
+replayed = replay_dead_letters.sync(client=client, body=m.ActionRequest(ids=[delivery.dead_letter_id]))
 print("replay:", replayed.results[0].status)
 
 problem = get_ledger.sync("nothing", client=client)

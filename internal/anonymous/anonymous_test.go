@@ -1,4 +1,4 @@
-package stranger
+package anonymous
 
 import (
 	"context"
@@ -37,7 +37,7 @@ func visit(b *Budget, address string, proves bool) (time.Duration, error) {
 	}
 	err := a.Begin(false)
 	if proves {
-		Vouch(With(context.Background(), a))
+		MarkAuthenticated(With(context.Background(), a))
 	}
 	a.End()
 	return time.Since(began), err
@@ -75,7 +75,7 @@ func TestStrangersGetAnEighthOfTheCores(t *testing.T) {
 		"bytes":      {16 << 10 * perByte, func(_ *Budget, i int) error { return kept[i].Received(body) }},
 		"heavy work": {2 * maxTurn, func(_ *Budget, i int) error { return Spend(With(context.Background(), kept[i]), 2*maxTurn) }},
 		"pipelined requests with a token": {request, func(_ *Budget, i int) error {
-			defer Vouch(With(context.Background(), kept[i]))
+			defer MarkAuthenticated(With(context.Background(), kept[i]))
 			return kept[i].Begin(true)
 		}},
 	} {

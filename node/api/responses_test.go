@@ -61,7 +61,7 @@ func TestAnswersKeepTheirBytes(t *testing.T) {
 			call(`PUT /v1/cluster/dedup {"bound":` + bound + `}`)
 		}
 
-		const file = "testdata/answers.txt"
+		const file = "testdata/responses.txt"
 		text := hex.ReplaceAllString(got.String(), "HEX")
 		text = regexp.MustCompile(`"tables":\{.*?\}`).ReplaceAllString(text, `"tables":{}`) // a new table changes no type
 		if *update {

@@ -42,9 +42,9 @@ func TestOneRecordCountsManyRefusals(t *testing.T) {
 	w := testbed.New(t)
 	s := newTrail(w)
 	ctx := context.Background()
-	require.NoError(t, s.Do(ctx, Act{Actor: "admin", Action: "cluster.remove"}, func([16]byte) (string, string) { return fsm.AuditSuccess, "" }))
+	require.NoError(t, s.Do(ctx, Action{Actor: "admin", Name: "cluster.remove"}, func([16]byte) (string, string) { return fsm.AuditSuccess, "" }))
 	for range 200 {
-		s.Reject(ctx, Act{Actor: "viewer", Action: "cluster.remove"}, "forbidden")
+		s.Reject(ctx, Action{Actor: "viewer", Name: "cluster.remove"}, "forbidden")
 	}
 	trail := w.Machine.Audit(fsm.AuditQuery{Limit: 1000})
 	require.Len(t, trail, 1+refusalsAtOnce)
@@ -52,7 +52,7 @@ func TestOneRecordCountsManyRefusals(t *testing.T) {
 
 	kind := s.refusals.kinds[refusalKind{"viewer", "cluster.remove"}]
 	kind.next = time.Now()
-	s.Reject(ctx, Act{Actor: "viewer", Action: "cluster.remove"}, "forbidden")
+	s.Reject(ctx, Action{Actor: "viewer", Name: "cluster.remove"}, "forbidden")
 	trail = w.Machine.Audit(fsm.AuditQuery{Limit: 1000})
 	require.Equal(t, "forbidden (and 195 more of this actor and action on this node since the last record)", trail[len(trail)-1].Detail)
 }

@@ -20,7 +20,7 @@ func TestABacklogLeavesALapItsSegments(t *testing.T) {
 	_, all := b.Machine.Holdings()
 	check := func(percent, segments int64) error {
 		limit := all.Needed * 100 / percent
-		return CheckShare(b.Machine, wal.Stats{MaxBytes: limit, SegmentBytes: limit / segments, RetainedBytes: all.Needed, FreeBytes: -1}, evil, Demand{})
+		return CheckQuota(b.Machine, wal.Stats{MaxBytes: limit, SegmentBytes: limit / segments, RetainedBytes: all.Needed, FreeBytes: -1}, evil, Demand{})
 	}
 	for segments, percent := range map[int64]int64{4: 50, 32: 50, 64: 50, 96: 66, 128: 75, 1000: 75} {
 		require.NoError(t, check(percent-2, segments), "%d segments", segments)

@@ -28,14 +28,14 @@ func TestOnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
 	poison := []event.Event{{ID: "p", Source: "/s", Type: "t", DataSchema: "urn:v:2"}}
 
 	_, err := s.accept(t.Context(), evil, nil, poison)
-	require.Equal(t, ShareFull, ReasonOf(err))
+	require.Equal(t, QuotaFull, ReasonOf(err))
 	require.Regexp(t, "channel evil .* 875 of 1000.*discard.*dead_letter.max_open", err)
 	_, err = s.accept(t.Context(), evil, nil, append(oneEvent[:1:1], poison...))
 	var named *PoisonError
 	require.ErrorAs(t, err, &named)
 	require.Equal(t, 1, named.Ordinal)
 	_, err = s.EncodeRecords(t.Context(), nil, evil, poison)
-	require.Equal(t, ShareFull, ReasonOf(err), "a source waits")
+	require.Equal(t, QuotaFull, ReasonOf(err), "a source waits")
 	_, err = s.accept(t.Context(), evil, nil, oneEvent)
 	require.NoError(t, err, "a valid event")
 	_, err = s.accept(t.Context(), honest, nil, poison)
@@ -92,7 +92,7 @@ func TestRequestsInFlightCannotTakeTheReserve(t *testing.T) {
 		inFlight += len(cmd)
 		require.Less(t, inFlight, 30<<10, "three nodes with as many would fill half of the reserve")
 		if _, err := s.accept(ctx, evil, nil, noData()); err != nil {
-			require.Equal(t, ShareFull, ReasonOf(err))
+			require.Equal(t, QuotaFull, ReasonOf(err))
 			bed.BeforePropose = nil
 			_, err = s.accept(ctx, honest, nil, oneEvent)
 			require.NoError(t, err)

@@ -1,4 +1,4 @@
-package stranger
+package anonymous
 
 import "net/netip"
 

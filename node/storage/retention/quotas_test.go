@@ -45,7 +45,7 @@ func (l *smallLog) offer(name string) error {
 	ch, _ := l.Bed.Machine.Channel(name)
 	if s := l.log.Stats(); s.RetainedBytes >= s.MaxBytes {
 		return fmt.Errorf("the log is full")
-	} else if err := CheckShare(l.Bed.Machine, s, ch, Demand{Bytes: 32 << 10}); err != nil {
+	} else if err := CheckQuota(l.Bed.Machine, s, ch, Demand{Bytes: 32 << 10}); err != nil {
 		return err
 	}
 	events := make([]event.Event, 64)
@@ -106,7 +106,7 @@ func TestLargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
 	events := slices.Repeat([]event.Event{testbed.Event("")}, 20)
 	events[0].Data, events[0].DataKind = make([]byte, 120<<10), event.DataBinary
 	_, _ = rand.Read(events[0].Data)
-	for n := uint64(0); CheckShare(l.Bed.Machine, l.log.Stats(), evil, Demand{Bytes: 120 << 10}) == nil; n += 20 {
+	for n := uint64(0); CheckQuota(l.Bed.Machine, l.log.Stats(), evil, Demand{Bytes: 120 << 10}) == nil; n += 20 {
 		l.Commit(l.RequestOf("evil", events...))
 		l.Report(e, command.Outcome{First: n + 2, Last: n + 20, Kind: delivery.Delivered})
 	}
@@ -122,10 +122,10 @@ func TestTheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	flooder, quiet := b.Put(evil), b.Put(honest)
 	b.Send("evil", make([]string, 1000)...)
 	s := wal.Stats{MaxBytes: 100_000, RetainedBytes: 90_000, FreeBytes: -1}
-	require.NoError(t, CheckShare(b.Machine, s, flooder, Demand{Bytes: 100}))
+	require.NoError(t, CheckQuota(b.Machine, s, flooder, Demand{Bytes: 100}))
 	s.RetainedBytes = 95_000
-	require.ErrorContains(t, CheckShare(b.Machine, s, flooder, Demand{Bytes: 100}), "writes faster")
-	require.NoError(t, CheckShare(b.Machine, s, quiet, Demand{Bytes: 100}))
+	require.ErrorContains(t, CheckQuota(b.Machine, s, flooder, Demand{Bytes: 100}), "writes faster")
+	require.NoError(t, CheckQuota(b.Machine, s, quiet, Demand{Bytes: 100}))
 }
 
 func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
@@ -135,7 +135,7 @@ func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 	evil, honest := b.Put(channel("evil", 1, 1)), b.Put(channel("honest", 1, 1))
 	request, roomy := b.Request("evil", make([]string, n)...), wal.Stats{MaxBytes: 1 << 40, FreeBytes: -1}
 	for first := uint64(1); first <= fsm.MaxCarriedSpans/16*15; first += n {
-		require.NoError(t, CheckShare(b.Machine, roomy, evil, Demand{}))
+		require.NoError(t, CheckQuota(b.Machine, roomy, evil, Demand{}))
 		index, _ := b.Commit(request)
 		carry := command.Carry{ChannelIndex: evil.Index, First: first, Body: request.Body}
 		for i := range uint32(n) {
@@ -143,8 +143,8 @@ func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 		}
 		b.Commit(carry)
 	}
-	require.ErrorContains(t, CheckShare(b.Machine, roomy, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
-	require.NoError(t, CheckShare(b.Machine, roomy, honest, Demand{}))
+	require.ErrorContains(t, CheckQuota(b.Machine, roomy, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
+	require.NoError(t, CheckQuota(b.Machine, roomy, honest, Demand{}))
 }
 
 func TestDropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package share has the rule by which channels or callers share a resource of fixed size
+// Package fairshare has the rule by which channels or callers share a resource of fixed size
 // (docs/reference/limits.md#shared-resources).
 //
 // The last part of the resource is a reserve. While the reserve is untouched, every holder may take what it asks for.
@@ -6,7 +6,7 @@
 // So the largest holder is refused first, and each further greedy holder takes at most a ninth of the rest.
 //
 // The package keeps no state. The owner of a resource counts who holds what.
-package share
+package fairshare
 
 // Use is the state of a resource as one holder sees it. All amounts have the resource's own unit.
 type Use struct {

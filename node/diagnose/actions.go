@@ -37,7 +37,7 @@ type testRequest struct {
 
 type tested struct {
 	apitype.EmitterTest
-	Answer foreign.Text `json:"response,omitzero"`
+	RawResponse foreign.Text `json:"response,omitzero"`
 }
 
 // Test tries the destination of an emitter that is no plugin; see emit.Try. The owner does that, because its network
@@ -45,7 +45,7 @@ type tested struct {
 func (s *Service) Test(ctx context.Context, e fsm.EmitterInfo, consumer bool) (apitype.EmitterTest, error) {
 	deadline, _ := ctx.Deadline()
 	out, err := call(ctx, s, cmp.Or(e.Owner, s.deps.NodeID), testMethod, s.testHere, testRequest{e.EmitterRef, time.Until(deadline) * 8 / 10})
-	out.Response = out.Answer.For(consumer)
+	out.Response = out.RawResponse.For(consumer)
 	return out.EmitterTest, err
 }
 

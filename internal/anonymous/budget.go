@@ -1,11 +1,11 @@
-// Package stranger limits the CPU that callers without a credential can use on the HTTP port.
+// Package anonymous limits the CPU that callers without a credential can use on the HTTP port.
 //
 // A node must do some work before it knows its caller: a handshake, a header, and for a webhook the body. So each
 // connection pays for such work from one Budget, at fixed prices. The connection gets the payment back when its request
 // proves a credential. Honest callers therefore never use the budget up. While strangers do, addresses take turns.
 //
 // The package refuses nothing by itself. It only delays, for at most maxWait at a time.
-package stranger
+package anonymous
 
 import (
 	"context"

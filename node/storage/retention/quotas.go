@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"penstock/fsm"
-	"penstock/internal/share"
+	"penstock/internal/fairshare"
 	"penstock/wal"
 )
 
@@ -23,38 +23,38 @@ func reserve(s wal.Stats) int64 {
 //
 // The state knows only uncompressed sizes, without the log's padding. The size on disk corrects them: the events cannot
 // take more, and whatever else is there takes room as well, except for a sixteenth that is about to be freed.
-func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) share.Use {
+func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
 	used := max(min(all.Needed, onDisk), onDisk-limit/16)
-	return share.Use{Limit: limit, Reserve: reserve(s), Used: used, Own: min(own.Needed, onDisk)}
+	return fairshare.Use{Limit: limit, Reserve: reserve(s), Used: used, Own: min(own.Needed, onDisk)}
 }
 
 // pinnedUse stops a channel whose needed events are far larger than its mean, so that logUse misses them. It applies only
 // from where a lap begins, because a lap reveals their true size. Pinned lacks the log's padding, which may double it.
-func pinnedUse(own, all fsm.Holding, s wal.Stats) share.Use {
+func pinnedUse(own, all fsm.Holding, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
-	return share.Use{Limit: limit, Reserve: limit - lapFrom(s), Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
+	return fairshare.Use{Limit: limit, Reserve: limit - lapFrom(s), Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
 }
 
 // lastRoomUse is a channel's use of the log by all its requests. It matters while they arrive faster than the log is freed.
-func lastRoomUse(written, othersInFlight int64, s wal.Stats) share.Use {
+func lastRoomUse(written, othersInFlight int64, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
-	return share.Use{Limit: limit, Reserve: limit / 16, Used: s.RetainedBytes + othersInFlight, Own: written}
+	return fairshare.Use{Limit: limit, Reserve: limit / 16, Used: s.RetainedBytes + othersInFlight, Own: written}
 }
 
-func rangeUse(own, all fsm.Holding) share.Use {
-	return share.Use{Limit: fsm.MaxCarriedSpans, Used: all.Ranges, Own: own.Ranges}
+func rangeUse(own, all fsm.Holding) fairshare.Use {
+	return fairshare.Use{Limit: fsm.MaxCarriedSpans, Used: all.Ranges, Own: own.Ranges}
 }
 
 // LetterUse is a channel's use of dead_letter.max_open.
-func LetterUse(own, all fsm.Rows, maxOpen int64) share.Use {
-	return share.Use{Limit: maxOpen, Used: all.Letters, Own: own.Letters}
+func LetterUse(own, all fsm.Rows, maxOpen int64) fairshare.Use {
+	return fairshare.Use{Limit: maxOpen, Used: all.Letters, Own: own.Letters}
 }
 
 // RetryUse is a channel's use of the rows for failed attempts. They have room of their own, half of dead_letter.max_open,
 // because they could otherwise keep their own batches from becoming dead letters.
-func RetryUse(own, all fsm.Rows, maxOpen int64) share.Use {
-	return share.Use{Limit: maxOpen / 2, Used: all.Retries, Own: own.Retries}
+func RetryUse(own, all fsm.Rows, maxOpen int64) fairshare.Use {
+	return fairshare.Use{Limit: maxOpen / 2, Used: all.Retries, Own: own.Retries}
 }
 
 // Demand is a request, and what this node has proposed without a result so far. All are bytes as the log stores them.
@@ -64,9 +64,9 @@ type Demand struct{ Bytes, OwnInFlight, OthersInFlight int64 }
 // see them twice between the write and the result.
 const inFlightWeight = 4
 
-// CheckShare returns an error for the producer if a channel may not add a request to the log. It is cheap unless the
+// CheckQuota returns an error for the producer if a channel may not add a request to the log. It is cheap unless the
 // log or the carried ranges are short.
-func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error {
+func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error {
 	const remedy = "repair or resume its emitters, and replay or discard its dead letters"
 	limit := int64(capacity(s))
 	bytes := min(d.Bytes, limit/8) + inFlightWeight*d.OwnInFlight // a small log must still take a large request

@@ -1,4 +1,4 @@
-package stranger
+package anonymous
 
 import (
 	"context"
@@ -82,7 +82,7 @@ func (a *Account) Received(p []byte) error {
 
 // Begin pays for the start of a request. That is free after a request with a credential, unless the client has
 // pipelined this one. A connection with pipelined requests never waits for the network, and a few hundred of them would
-// delay Raft's heartbeats. So Vouch does not give that price back.
+// delay Raft's heartbeats. So MarkAuthenticated does not give that price back.
 func (a *Account) Begin(pipelined bool) error {
 	a.mu.Lock()
 	vouched := a.mu.vouched
@@ -159,8 +159,8 @@ func Dismiss(ctx context.Context) {
 	}
 }
 
-// Vouch records that the request has proved a credential, and gives its payments back.
-func Vouch(ctx context.Context) {
+// MarkAuthenticated records that the request has proved a credential, and gives its payments back.
+func MarkAuthenticated(ctx context.Context) {
 	a, ok := ctx.Value(accountKey{}).(*Account)
 	if !ok {
 		return
