@@ -48,16 +48,16 @@ func TestAChangeThatMayBeMadeAgainIsMadeAtTheNextNode(t *testing.T) {
 func TestAnUnknownOutcomeStaysUnknownWhateverALaterNodeRefuses(t *testing.T) {
 	lost := serve(t, cut)
 	electing := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 503, "no-leader", "electing") })
-	refuses := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 409, "conflict", "no") })
+	rejects := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 409, "conflict", "no") })
 	for what, change := range settled {
 		for _, nodes := range [][]string{
-			{lost.URL, refuses.URL}, {lost.URL, electing.URL}, {electing.URL, lost.URL}, {lost.URL, dead(t)}, {dead(t), lost.URL},
+			{lost.URL, rejects.URL}, {lost.URL, electing.URL}, {electing.URL, lost.URL}, {lost.URL, dead(t)}, {dead(t), lost.URL},
 		} {
 			err := change(connect(t, nodes...))
 			holds(t, Unknown(err), what, err)
 			holds(t, Retryable(err), what, err)
 		}
-		err := change(connect(t, refuses.URL, lost.URL))
+		err := change(connect(t, rejects.URL, lost.URL))
 		holds(t, !Unknown(err), "a rejection is final", what, err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// WhoAmI returns the name and the roles that the answering node gives this client. It needs no role and no quorum.
+// WhoAmI returns the name and the roles that the responding node gives this client. It needs no role and no quorum.
 func (c *Client) WhoAmI(ctx context.Context) (apitype.Caller, error) {
 	var out apitype.Caller
 	err := c.get(ctx, path("whoami"), nil, &out)

@@ -29,7 +29,7 @@ func (c *Client) change(ctx context.Context, method, p string, q url.Values, bod
 	return c.send(ctx, request{method: method, path: p, query: q, write: true}, body, out)
 }
 
-// settle is change for idempotent requests, which may be repeated at another node.
+// settle is change for idempotent requests, which may be retried at another node.
 func (c *Client) settle(ctx context.Context, method, p string, q url.Values, body, out any) error {
 	return c.send(ctx, request{method: method, path: p, query: q, write: true, again: true}, body, out)
 }
@@ -49,14 +49,14 @@ func (c *Client) send(ctx context.Context, r request, body, out any) error {
 	return c.call(ctx, r, out)
 }
 
-// call sends a request and decodes a JSON answer into out (nil: the answer is dropped).
+// call sends a request and decodes a JSON response into out (nil: the response is dropped).
 func (c *Client) call(ctx context.Context, r request, out any) error {
 	resp, err := c.do(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err == nil && out != nil {
 		err = json.Unmarshal(b, out)
 	}

@@ -45,7 +45,7 @@ func (o PutOptions) query() url.Values {
 	return q
 }
 
-// request returns a change of a channel. It is idempotent, so it may be repeated at another node.
+// request returns a change of a channel. It is idempotent, so it may be retried at another node.
 func (o PutOptions) request(method, name string) request {
 	r := request{method: method, path: path("channels", name), query: o.query(), header: http.Header{}, write: true, again: true}
 	if o.IfMatch != "" {
@@ -54,7 +54,7 @@ func (o PutOptions) request(method, name string) request {
 	return r
 }
 
-// ChangedMeanwhile reports whether a node refused a change, because the channel is no longer the one of
+// ChangedMeanwhile reports whether a node rejected a change, because the channel is no longer the one of
 // PutOptions.IfMatch. It is false after an unknown outcome, because the call itself may have changed the channel.
 func ChangedMeanwhile(err error) bool {
 	return kindOf(err) == apitype.KindPrecondition && !Unknown(err)

@@ -22,7 +22,7 @@ type Config struct {
 	// Addresses are the nodes: host:port, or a URL with scheme http or https. At least one.
 	Addresses []string
 	// Timeout limits one attempt at one node, not counting any wait that the request asks for. The default of
-	// 15s exceeds the server's deadline, so that the server's definite answer arrives first.
+	// 15s exceeds the server's deadline, so that the server's definite response arrives first.
 	Timeout time.Duration
 	// Token is sent with each request, unless it is empty. It never appears in errors.
 	Token string
@@ -30,7 +30,7 @@ type Config struct {
 	Stale bool
 	// TLS configures the default transport. If it is set, an address without a scheme means https.
 	TLS *tls.Config
-	// Transport is http.DefaultTransport's clone when nil. Another one must not repeat requests, and must report
+	// Transport is http.DefaultTransport's clone when nil. Another one must not retry requests, and must report
 	// WroteHeaders to httptrace, as an http.Transport does. Otherwise an error cannot tell what was sent.
 	Transport http.RoundTripper
 }
@@ -42,18 +42,18 @@ type Client struct {
 	token   string
 	stale   bool
 	http    *http.Client
-	current atomic.Int64 // index into bases of the node that answered last
+	current atomic.Int64 // index into bases of the node that responded last
 }
 
-// maxAnswer is the maximum size of a response that is read into memory.
-const maxAnswer = 64 << 20
+// maxResponse is the maximum size of a response that is read into memory.
+const maxResponse = 64 << 20
 
 // New returns a client. It does not connect yet.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("client: no address given")
 	}
-	if cfg.Transport == nil && strings.ContainsFunc(cfg.Token, unicode.IsControl) { // no repeat could send it
+	if cfg.Transport == nil && strings.ContainsFunc(cfg.Token, unicode.IsControl) { // no retry could send it
 		return nil, errors.New("client: the token has a line break or another control character")
 	}
 	c := &Client{timeout: cfg.Timeout, token: cfg.Token, stale: cfg.Stale}
@@ -126,13 +126,13 @@ type request struct {
 	query  url.Values
 	header http.Header
 	body   []byte
-	write  bool          // may change state, so it is not repeated once sent
-	again  bool          // an idempotent write, which may be repeated
+	write  bool          // may change state, so it is not retried once sent
+	again  bool          // an idempotent write, which may be retried
 	wait   time.Duration // how long the server was asked to wait
 	stream bool          // the response has no deadline as long as data keeps arriving
 }
 
-// do tries each node at most once, starting with the one that answered last. On success the status is 2xx and
+// do tries each node at most once, starting with the one that responded last. On success the status is 2xx and
 // the caller must close the body.
 //
 // A read fails over after any node failure. A write fails over only if it is idempotent or was certainly not
@@ -152,7 +152,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 		}
 		err = fmt.Errorf("%s: %w", c.bases[n], err)
 		if first == nil || errors.Is(first, errNotSent) {
-			first = err // a node's answer is more useful than a connection error
+			first = err // a node's response is more useful than a connection error
 		}
 		if ctx.Err() != nil || !movesOn(err, r.write) && !(r.again && Unknown(err)) {
 			return nil, stillUnknown(err, unknown)
@@ -170,7 +170,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 
 // whole reads the entire response, so that a truncated one fails the attempt.
 func whole(resp *http.Response) error {
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	err = errors.Join(err, resp.Body.Close())
 	resp.Body = io.NopCloser(bytes.NewReader(b))
 	if err != nil {
@@ -179,7 +179,7 @@ func whole(resp *http.Response) error {
 	return nil
 }
 
-// stillUnknown marks err as unknown if an earlier attempt's outcome was unknown. A later refusal does not
+// stillUnknown marks err as unknown if an earlier attempt's outcome was unknown. A later rejection does not
 // prove that the earlier attempt was not committed.
 func stillUnknown(err, unknown error) error {
 	if unknown == nil || Unknown(err) {

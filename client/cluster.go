@@ -9,7 +9,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// Cluster returns the answering node's view.
+// Cluster returns the responding node's view.
 func (c *Client) Cluster(ctx context.Context) (apitype.Cluster, error) {
 	var out apitype.Cluster
 	err := c.get(ctx, path("cluster"), nil, &out)
@@ -71,15 +71,15 @@ func (c *Client) BoundDedup(ctx context.Context, bound apitype.Size, reason stri
 	return d, err
 }
 
-// Snapshot asks the answering node to take a snapshot now.
+// Snapshot asks the responding node to take a snapshot now.
 func (c *Client) Snapshot(ctx context.Context) error {
 	return c.change(ctx, http.MethodPost, path("cluster", "snapshot"), nil, nil, nil)
 }
 
-// Ready returns nil if a node answers /readyz with 200. Otherwise the error has the reason.
+// Ready returns nil if a node responds to /readyz with 200. Otherwise the error has the reason.
 func (c *Client) Ready(ctx context.Context) error { return c.probe(ctx, "/readyz") }
 
-// Alive returns nil if a node answers /healthz.
+// Alive returns nil if a node responds to /healthz.
 func (c *Client) Alive(ctx context.Context) error { return c.probe(ctx, "/healthz") }
 
 func (c *Client) probe(ctx context.Context, path string) error {

@@ -85,18 +85,18 @@ func (c *Client) DeadLetter(ctx context.Context, id string) (json.RawMessage, er
 	return out, err
 }
 
-// Replay replays 1 to 50 dead letters. After an Unknown error, look up the ids instead of repeating the call.
+// Replay replays 1 to 50 dead letters. After an Unknown error, look up the ids instead of retrying the call.
 func (c *Client) Replay(ctx context.Context, r apitype.ActionRequest) (apitype.ActionResult, error) {
-	return c.act(ctx, path("dlq", "replay"), r)
+	return c.perform(ctx, path("dlq", "replay"), r)
 }
 
 // Discard gives up 1 to 50 dead letters.
 func (c *Client) Discard(ctx context.Context, r apitype.ActionRequest) (apitype.ActionResult, error) {
-	return c.act(ctx, path("dlq", "discard"), r)
+	return c.perform(ctx, path("dlq", "discard"), r)
 }
 
-func (c *Client) act(ctx context.Context, p string, r apitype.ActionRequest) (apitype.ActionResult, error) {
-	// The node's deadline expires first, so that its answer can list the ids with an unknown outcome.
+func (c *Client) perform(ctx context.Context, p string, r apitype.ActionRequest) (apitype.ActionResult, error) {
+	// The node's deadline expires first, so that its response can list the ids with an unknown outcome.
 	q := url.Values{"timeout": {(c.timeout * 8 / 10).Round(time.Millisecond).String()}}
 	var out apitype.ActionResult
 	err := c.change(ctx, http.MethodPost, p, q, r, &out)
@@ -109,7 +109,7 @@ func (c *Client) act(ctx context.Context, p string, r apitype.ActionRequest) (ap
 // exportWait gives the node time to skip records that do not match the filter.
 const exportWait = 45 * time.Second
 
-// Export copies the records in the answering node's dead-letter volume, byte for byte, for as long as there is progress.
+// Export copies the records in the responding node's dead-letter volume, byte for byte, for as long as there is progress.
 func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) error {
 	q := f.query()
 	resp, err := c.do(ctx, request{method: http.MethodGet, path: path("dlq", "export"), query: q, stream: true, wait: exportWait})

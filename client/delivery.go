@@ -14,7 +14,7 @@ import (
 // Delivery is one event of a verified webhook.
 type Delivery struct {
 	ID, Source, Type string
-	// Mark is the same for every delivery of this event, and for no other event. Store it to recognise repeats.
+	// Mark is the same for every delivery of this event, and for no other event. Store it to recognise duplicates.
 	Mark string
 	// Attributes has all attributes by their CloudEvents names, such as subject, datacontenttype and traceparent.
 	// In binary mode they are headers, and the signature covers only id and source.

@@ -44,7 +44,7 @@ func (p *Problem) Error() string {
 	return s
 }
 
-// UnknownError means that a write was sent and may or may not be committed. Repeat it with the same ids.
+// UnknownError means that a write was sent and may or may not be committed. Retry it with the same ids.
 type UnknownError struct{ Err error }
 
 // Error returns the cause, marked as an unknown outcome.
@@ -79,7 +79,7 @@ func Unknown(err error) bool {
 	return errors.As(err, &p) && (p.Kind() == apitype.KindUnknownOutcome || p.Committed == "unknown")
 }
 
-// Retryable reports whether repeating the request with the same ids may succeed. That is the case after an
+// Retryable reports whether retrying the request with the same ids may succeed. That is the case after an
 // unknown outcome or a temporary failure: 429, 503, 507, or no node reached.
 func Retryable(err error) bool {
 	if Unknown(err) || errors.Is(err, errNotSent) {
@@ -157,7 +157,7 @@ func parseRetryAfter(s string) time.Duration {
 	return 0
 }
 
-// AsProblem returns the node's answer in err.
+// AsProblem returns the node's response in err.
 func AsProblem(err error) (*Problem, bool) {
 	var p *Problem
 	ok := errors.As(err, &p)

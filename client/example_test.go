@@ -88,9 +88,9 @@ func ExampleVerifier_Handler() {
 		return nil
 	})
 
-	answer := httptest.NewRecorder()
-	handler.ServeHTTP(answer, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"cents":1200}`)))
-	fmt.Println("without a signature:", answer.Code)
+	response := httptest.NewRecorder()
+	handler.ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"cents":1200}`)))
+	fmt.Println("without a signature:", response.Code)
 	// Output: without a signature: 401
 }
 

@@ -7,7 +7,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// StartJob starts a replay job. After an Unknown error, list the jobs instead of repeating the call.
+// StartJob starts a replay job. After an Unknown error, list the jobs instead of retrying the call.
 // For a dry run, call PreviewJob.
 func (c *Client) StartJob(ctx context.Context, r apitype.JobRequest) (out apitype.Job, err error) {
 	err = c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
@@ -34,7 +34,7 @@ func (c *Client) Job(ctx context.Context, id string) (out apitype.Job, err error
 	return out, err
 }
 
-// ControlJob applies the verb pause, resume or cancel to a job, and returns its new state. It is safe to repeat.
+// ControlJob applies the verb pause, resume or cancel to a job, and returns its new state. It is safe to retry.
 func (c *Client) ControlJob(ctx context.Context, id, verb, reason string) (state string, err error) {
 	var out apitype.JobState
 	err = c.change(ctx, http.MethodPost, path("jobs", id, verb), nil, apitype.ReasonRequest{Reason: reason}, &out)

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Metric returns the answering node's value of a metric without labels.
+// Metric returns the responding node's value of a metric without labels.
 func (c *Client) Metric(ctx context.Context, name string) (float64, error) {
 	resp, err := c.do(ctx, request{method: http.MethodGet, path: "/metrics"})
 	if err != nil {

@@ -13,10 +13,10 @@ import (
 type ProducerOptions struct {
 	// MaxEvents and MaxBytes bound the events that have no outcome yet. The defaults are 10,000 and 16 MiB.
 	MaxEvents, MaxBytes int
-	// RetryFor is how long the producer repeats an event after a request with an unknown outcome. Keep it below the
-	// channel's dedup.window, or a repeat may be stored again. The default is 5 minutes.
+	// RetryFor is how long the producer retries an event after a request with an unknown outcome. Keep it below the
+	// channel's dedup.window, or a retry may be stored again. The default is 5 minutes.
 	RetryFor time.Duration
-	// OnRetry, if set, is told why a request will be repeated. The producer waits for it, so it must not block, send or close.
+	// OnRetry, if set, is told why a request will be retried. The producer waits for it, so it must not block, send or close.
 	OnRetry func(error)
 }
 
@@ -29,12 +29,12 @@ type Producer struct {
 	channel, source string
 	options         ProducerOptions
 
-	turn       chan struct{} // held by the one caller that may wait for room, so that small events cannot starve a large one
-	room, work chan struct{} // wake that caller, and the sender
-	closing    chan struct{} // closed by Close
-	drained    chan struct{} // closed when the queue is empty after that
-	stop       context.CancelFunc
-	stopped    chan struct{}
+	turn        chan struct{} // held by the one caller that may wait for capacity, so that small events cannot starve a large one
+	freed, work chan struct{} // wake that caller, and the sender
+	closing     chan struct{} // closed by Close
+	drained     chan struct{} // closed when the queue is empty after that
+	stop        context.CancelFunc
+	stopped     chan struct{}
 
 	mu      sync.Mutex
 	queue   list.List // of *Future, oldest first; it includes the events of the request under way
@@ -81,7 +81,7 @@ func (c *Client) Producer(channel, source string, o ProducerOptions) *Producer {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &Producer{
 		client: c, channel: channel, source: source, options: o,
-		turn: make(chan struct{}, 1), room: make(chan struct{}, 1), work: make(chan struct{}, 1),
+		turn: make(chan struct{}, 1), freed: make(chan struct{}, 1), work: make(chan struct{}, 1),
 		closing: make(chan struct{}), drained: make(chan struct{}), stop: stop, stopped: make(chan struct{}),
 	}
 	go func() {
@@ -96,7 +96,7 @@ func (p *Producer) Send(ctx context.Context, e Event) (Receipt, error) {
 	return p.Enqueue(ctx, e).Wait()
 }
 
-// Enqueue returns as soon as the producer has room for the event. It keeps no reference to e.
+// Enqueue returns as soon as the producer has capacity for the event. It keeps no reference to e.
 //
 // ctx applies until the event has its outcome, so it must outlive the call. Without a deadline, the producer tries for
 // as long as the cluster is away or overloaded.
@@ -116,7 +116,7 @@ func (p *Producer) Enqueue(ctx context.Context, e Event) *Future {
 	return f
 }
 
-// admit waits for room, and queues the event.
+// admit waits for capacity, and queues the event.
 func (p *Producer) admit(f *Future, text []byte) error {
 	if len(text) > p.options.MaxBytes {
 		return fmt.Errorf("the event has %d bytes, and the producer's MaxBytes is %d", len(text), p.options.MaxBytes)
@@ -132,7 +132,7 @@ func (p *Producer) admit(f *Future, text []byte) error {
 			return err
 		}
 		select {
-		case <-p.room:
+		case <-p.freed:
 		case <-p.closing:
 		case <-f.ctx.Done():
 		}
@@ -161,7 +161,7 @@ func (p *Producer) add(f *Future, text []byte) (added bool, err error) {
 	return true, nil
 }
 
-// Close refuses new events, and waits until all others have their outcome. If ctx ends first, the remaining events fail
+// Close rejects new events, and waits until all others have their outcome. If ctx ends first, the remaining events fail
 // with ErrClosed, and Close returns an error that counts them. It leaves the Client open, and may be called again.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
@@ -215,7 +215,7 @@ func (p *Producer) finish(f *Future, r Receipt, err error) {
 	f.receipt = r
 	f.err = err
 	close(f.done)
-	wake(p.room)
+	wake(p.freed)
 	p.noteDrained()
 }
 

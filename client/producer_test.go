@@ -20,7 +20,7 @@ import (
 // The suite in test/clients has the rules that all languages share.
 
 // producerOf returns a producer for a node in memory. answer may commit the request by calling commit.
-func producerOf(t *testing.T, o ProducerOptions, answer func(ids []string, commit func())) *Producer {
+func producerOf(t *testing.T, o ProducerOptions, response func(ids []string, commit func())) *Producer {
 	c, err := New(Config{Addresses: []string{"n1:7070"}, Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
 		var result apitype.SendResult
 		body, _ := io.ReadAll(r.Body)
@@ -31,7 +31,7 @@ func producerOf(t *testing.T, o ProducerOptions, answer func(ids []string, commi
 		for _, e := range result.Events {
 			ids = append(ids, e.ID)
 		}
-		answer(ids, func() { _ = json.NewEncoder(w).Encode(result) })
+		response(ids, func() { _ = json.NewEncoder(w).Encode(result) })
 	})})
 	noError(t, err)
 	t.Cleanup(c.Close)

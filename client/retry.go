@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Retry repeats a call after temporary failures and unknown outcomes. So the call must be safe to repeat.
+// Retry makes a call again after temporary failures and unknown outcomes. So the call must be safe to retry.
 type Retry struct {
 	// For is the time after which no further attempt begins. With 0, there is one attempt.
 	For time.Duration

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// route chooses among the given addresses of a producer. Answers name nodes only by id, so no answer can lead it elsewhere.
+// route chooses among the given addresses of a producer. Responses name nodes only by id, so no response can lead it
+// elsewhere.
 type route struct {
 	addresses []address
 	current   int
@@ -13,7 +14,7 @@ type route struct {
 
 type address struct {
 	base     string
-	node     string    // that answered here last; empty if none has
+	node     string    // that responded here last; empty if none has
 	failures int       // in a row
 	rests    time.Time // it gets no request before
 	shunned  time.Time // a producer that has a working address does not look for the leader here before
@@ -43,7 +44,7 @@ func (r *route) rest(err error) {
 }
 
 // succeeded moves to the leader's address, or else to one whose node is not known yet. It leaves an address only after
-// another node than the leader has answered there. So behind load balancers it comes to rest, too.
+// another node than the leader has responded there. So behind load balancers it comes to rest, too.
 func (r *route) succeeded(node, leader string) {
 	r.addresses[r.current] = address{base: r.base(), node: node}
 	if leader == "" || leader == node {

@@ -18,10 +18,10 @@ type SearchOptions struct {
 	Since, Until string
 	Limit        int              // of events in a page: up to 500, and 50 by default
 	Before       apitype.Position // Next of the previous page
-	After        uint64           // ToIndex of an earlier answer, to get only the events that have arrived since
+	After        uint64           // ToIndex of an earlier response, to get only the events that have arrived since
 }
 
-// Search returns one page of a channel's events, newest first. It needs the role consumer. Repeat it with Before set to
+// Search returns one page of a channel's events, newest first. It needs the role consumer. Call it again with Before set to
 // Next until that is zero, because a page may be empty although older events match.
 func (c *Client) Search(ctx context.Context, channel string, o SearchOptions) (apitype.SearchResult, error) {
 	q := queryOf(map[string]string{

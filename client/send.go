@@ -10,7 +10,7 @@ import (
 
 // SendOptions are the options of one ingest request.
 type SendOptions struct {
-	// IdempotencyKey gives events without an id the ids KEY/ordinal, so that the request may be repeated.
+	// IdempotencyKey gives events without an id the ids KEY/ordinal, so that the request may be retried.
 	IdempotencyKey string
 	// ContentEncoding of the body: gzip, zstd, or empty.
 	ContentEncoding string
@@ -24,7 +24,7 @@ type SendOptions struct {
 }
 
 // Send makes one ingest request, which commits all of body or none. After a Retryable error, the caller may
-// repeat the call if every event has a producer's id or IdempotencyKey is set.
+// retry the call if every event has a producer's id or IdempotencyKey is set.
 //
 // Use a Producer instead, unless several events must commit together, or together with a source offset.
 func (c *Client) Send(ctx context.Context, channel string, body []byte, contentType string, o SendOptions) (apitype.SendResult, error) {

@@ -23,7 +23,7 @@ const (
 type sender struct {
 	*Producer
 	route *route
-	// events bounds the next request. It halves after a failure and doubles after an outcome. So the bytes of refused
+	// events bounds the next request. It halves after a failure and doubles after an outcome. So the bytes of rejected
 	// requests stay in proportion to the events, and a request that is too slow for its timeout shrinks until it fits.
 	events int
 	// bodyBytes bounds the next request too. It falls with each 413, and never rises.
@@ -51,7 +51,7 @@ func (s *sender) run(ctx context.Context) {
 			continue
 		}
 		err = fmt.Errorf("%s: %w", s.route.base(), err)
-		if again := s.refuse(batch, len(body), began, err); again && s.options.OnRetry != nil && ctx.Err() == nil {
+		if again := s.reject(batch, len(body), began, err); again && s.options.OnRetry != nil && ctx.Err() == nil {
 			s.options.OnRetry(err)
 		}
 	}
@@ -103,19 +103,19 @@ func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.S
 		return nil, err
 	}
 	defer resp.Body.Close()
-	var answer apitype.SendResult
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	var response apitype.SendResult
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err == nil {
-		err = json.Unmarshal(text, &answer)
+		err = json.Unmarshal(text, &response)
 	}
-	if err == nil && len(answer.Events) != events {
-		err = fmt.Errorf("it has %d results for %d events", len(answer.Events), events)
+	if err == nil && len(response.Events) != events {
+		err = fmt.Errorf("it has %d results for %d events", len(response.Events), events)
 	}
 	if err != nil {
 		return nil, &UnknownError{Err: fmt.Errorf("read response: %w", err)}
 	}
 	s.route.succeeded(resp.Header.Get(apitype.HeaderNode), resp.Header.Get(apitype.HeaderLeader))
-	return answer.Events, nil
+	return response.Events, nil
 }
 
 func (s *sender) commit(batch []*Future, results []apitype.SentEvent) {
@@ -132,8 +132,8 @@ func (s *sender) commit(batch []*Future, results []apitype.SentEvent) {
 	}
 }
 
-// refuse handles a failed request. It reports whether all its events stay in the queue.
-func (s *sender) refuse(batch []*Future, size int, began time.Time, err error) (again bool) {
+// reject handles a failed request. It reports whether all its events stay in the queue.
+func (s *sender) reject(batch []*Future, size int, began time.Time, err error) (again bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	unknown, half := Unknown(err), max(len(batch)/2, 1)
@@ -143,8 +143,8 @@ func (s *sender) refuse(batch []*Future, size int, began time.Time, err error) (
 			f.doubted = began
 		}
 	}
-	switch p, answered := AsProblem(err); {
-	case unknown || !answered || p.Status == http.StatusServiceUnavailable || p.Status == http.StatusRequestTimeout:
+	switch p, responded := AsProblem(err); {
+	case unknown || !responded || p.Status == http.StatusServiceUnavailable || p.Status == http.StatusRequestTimeout:
 		s.events = half
 		s.route.rest(err)
 		s.route.next()

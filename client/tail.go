@@ -49,7 +49,7 @@ type TailEnd struct {
 const maxLine = 128 << 20
 
 // Tail reads one page of committed events and calls fn for each, in order. If the connection breaks, Next
-// points just after the last event passed to fn, so resuming there neither repeats nor skips events.
+// points just after the last event passed to fn, so resuming there neither duplicates nor skips events.
 func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn func(TailEvent) error) (TailEnd, error) {
 	end := TailEnd{Next: o.From}
 	q := url.Values{}

@@ -98,11 +98,11 @@ func (v *Verifier) check(header http.Header, body []byte) error {
 	return errors.New("no signature matches")
 }
 
-// Handler calls process for each event of a verified request, in order, and then answers 204. A request that is not
+// Handler calls process for each event of a verified request, in order, and then returns 204. A request that is not
 // verified gets 401, and one that is too large 413.
 //
-// The first error of process ends the request. If it wraps ErrUnprocessable, the answer is 422, which makes a dead letter
-// of the whole request. Any other error gives 500, and Penstock tries again. The answer does not quote the error, so
+// The first error of process ends the request. If it wraps ErrUnprocessable, the response is 422, which makes a dead letter
+// of the whole request. Any other error gives 500, and Penstock tries again. The response does not quote the error, so
 // process should log it.
 func (v *Verifier) Handler(process func(context.Context, Delivery) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -44,9 +44,9 @@ func TestProfilesAreOffByDefaultAndRefuseWebPages(t *testing.T) {
 			c := bubble.Dial(t, cfg.Node.Debug)
 			_, err := io.WriteString(c, "GET /debug/pprof/goroutine?debug=2 HTTP/1.1\r\n"+header+"\r\n\r\n")
 			require.NoError(t, err)
-			answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+			response, err := http.ReadResponse(bufio.NewReader(c), nil)
 			require.NoError(t, err)
-			require.Equal(t, want, answer.StatusCode, header)
+			require.Equal(t, want, response.StatusCode, header)
 			require.NoError(t, c.Close())
 		}
 		r.stop()

@@ -67,9 +67,9 @@ func (e exposed) until(holds func() bool) {
 
 func (e exposed) post(path, body string) string {
 	e.t.Helper()
-	code, answer := e.request("POST", path, "application/x-ndjson", strings.NewReader(body))
-	require.Equal(e.t, 200, code, answer)
-	return answer
+	code, response := e.request("POST", path, "application/x-ndjson", strings.NewReader(body))
+	require.Equal(e.t, 200, code, response)
+	return response
 }
 
 // churn writes about two segments of events, and then does everything that lets the log delete them.

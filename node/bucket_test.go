@@ -32,23 +32,23 @@ func TestAStandbyContinuesTheHoldersTime(t *testing.T) {
 	server := testbucket.InMemory(t)
 	first := inBucketOf(t, server)
 	require.NoError(t, cluster.SaveTime(datadir.On(nil, first.Node.DataDir), quiet(t).Host.Clock, time.Now().Add(-behind)))
-	holder := start(t, first)
+	active := start(t, first)
 	standby := runNode(t, inBucketOf(t, server))
-	holder.putChannel("orders")
+	active.putChannel("orders")
 	duplicates := func(r *running) int {
 		status, body := r.request("POST", "/v1/channels/orders/events", "application/cloudevents+json",
 			strings.NewReader(`{"specversion":"1.0","source":"s","type":"t","id":"1"}`))
 		require.Equal(t, 200, status, body)
-		var answer struct{ Duplicates int }
-		require.NoError(t, json.Unmarshal([]byte(body), &answer))
-		return answer.Duplicates
+		var response struct{ Duplicates int }
+		require.NoError(t, json.Unmarshal([]byte(body), &response))
+		return response.Duplicates
 	}
-	require.Zero(t, duplicates(holder))
+	require.Zero(t, duplicates(active))
 
 	<-standby.standby
 	time.Sleep(5 * time.Second) // two beats
-	holder.stop()
-	require.NoError(t, holder.wait())
+	active.stop()
+	require.NoError(t, active.wait())
 	standby.awaitReady()
 	require.Equal(t, 1, duplicates(standby), "the dedup window has not ended")
 	standby.stop()

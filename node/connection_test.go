@@ -26,9 +26,9 @@ func TestAClientThatClosesItsSendingSideGetsItsAnswer(t *testing.T) {
 				_, err := io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\n\r\n")
 				require.NoError(t, err)
 				require.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
-				answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+				response, err := http.ReadResponse(bufio.NewReader(c), nil)
 				require.NoError(t, err)
-				require.Equal(t, 200, answer.StatusCode, path)
+				require.Equal(t, 200, response.StatusCode, path)
 				require.NoError(t, c.Close())
 			}
 		}

@@ -170,7 +170,7 @@ func TestALinkFromAnotherSiteRunsNoSearchAndNamesNoForeignChannel(t *testing.T) 
 
 func TestATypeWithAStarDoesNotBreakThePageOfDeadLetters(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
-		in.answerWith(func(w http.ResponseWriter, _, _ string) { w.WriteHeader(http.StatusBadRequest) })
+		in.respondWith(func(w http.ResponseWriter, _, _ string) { w.WriteHeader(http.StatusBadRequest) })
 		in.send(2, "a*b")
 		code, html := in.request("GET", "/console/dead-letters", "", nil)
 		require.Equal(t, http.StatusOK, code)
@@ -191,14 +191,14 @@ func TestTheConsoleCanBeSwitchedOff(t *testing.T) {
 
 func TestTheConsoleOfAStandbyNamesTheHolder(t *testing.T) {
 	server := testbucket.InMemory(t)
-	holder := startSite(t, inBucketOf(t, server))
+	active := startSite(t, inBucketOf(t, server))
 	standby := runNode(t, inBucketOf(t, server))
 	<-standby.standby
-	p := holder.visit("http://"+standby.cfg.Node.HTTP, nil)
+	p := active.visit("http://"+standby.cfg.Node.HTTP, nil)
 	standby.stop()
 	require.NoError(t, standby.wait())
 	require.Equal(t, 503, p.StatusCode)
-	require.Contains(t, p.html, "the active node is n1 at "+holder.cfg.Node.HTTP)
+	require.Contains(t, p.html, "the active node is n1 at "+active.cfg.Node.HTTP)
 }
 
 const hostileText = `<script>x("'&</script>` + "\u202e"
@@ -301,9 +301,9 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 			require.NotContains(t, p.html, "SECRET", address)
 		}
 		for address := range posts {
-			refused := s.visit(address, url.Values{"reason": {"why not"}, "data": {"{}"}})
-			require.Equal(t, 403, refused.StatusCode, address)
-			require.Contains(t, refused.html, "You may not do this")
+			rejected := s.visit(address, url.Values{"reason": {"why not"}, "data": {"{}"}})
+			require.Equal(t, 403, rejected.StatusCode, address)
+			require.Contains(t, rejected.html, "You may not do this")
 		}
 		trail, err := api.AuditPage(t.Context(), client.AuditOptions{Result: "rejected"})
 		require.NoError(t, err)

@@ -53,19 +53,19 @@ func TestAHeavyRequestHoldsNoCPUSlotWhileItWaitsForTheCluster(t *testing.T) {
 					other.stop()
 					other.done <- other.wait() // for withQueues
 				}
-				answered := make(chan struct{})
+				responded := make(chan struct{})
 				go func() {
-					defer close(answered)
+					defer close(responded)
 					ask(q)
 				}()
 				time.Sleep(100 * time.Millisecond)
 				_, metrics := q.nodes[0].request("GET", "/metrics", "", nil)
 				select {
-				case <-answered:
+				case <-responded:
 					require.Fail(t, "the request has not waited")
 				default:
 				}
-				<-answered
+				<-responded
 				require.Regexp(t, `(?m)^penstock_node_computing_requests 1$`, metrics, "only the request for the metrics has a slot")
 			})
 		})

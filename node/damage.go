@@ -18,21 +18,21 @@ func scrubEvery(d spec.Duration) time.Duration {
 	return time.Duration(d)
 }
 
-// act queues one of this node's own actions for the audit trail. The process log has it in any case.
-func (n *Node) act(action, detail string) {
+// queueAction queues one of this node's own actions for the audit trail. The process log has it in any case.
+func (n *Node) queueAction(name, detail string) {
 	select {
-	case n.acts <- audit.Action{Actor: "node " + n.cfg.Node.ID, Name: action, Reason: detail}:
+	case n.actions <- audit.Action{Actor: "node " + n.cfg.Node.ID, Name: name, Reason: detail}:
 	default:
 	}
 }
 
-// recordActs commits the actions queued by act. It retries each until it succeeds or ctx ends.
-func (n *Node) recordActs(ctx context.Context) {
+// recordActions commits the actions queued by queueAction. It retries each until it succeeds or ctx ends.
+func (n *Node) recordActions(ctx context.Context) {
 	for {
 		select {
-		case act := <-n.acts:
-			done := func([16]byte) (result, detail string) { return fsm.AuditSuccess, act.Reason }
-			for n.audit.Do(ctx, act, done) != nil {
+		case action := <-n.actions:
+			done := func([16]byte) (result, detail string) { return fsm.AuditSuccess, action.Reason }
+			for n.audit.Do(ctx, action, done) != nil {
 				if !loop.Sleep(ctx, time.Second) {
 					return
 				}

@@ -22,7 +22,7 @@ import (
 // incident is a node with the emitter orders/billing, and a destination whose answer the test chooses.
 type incident struct {
 	*running
-	answer   atomic.Pointer[func(w http.ResponseWriter, eventType, id string)]
+	response atomic.Pointer[func(w http.ResponseWriter, eventType, id string)]
 	requests atomic.Int64
 	sent     int
 }
@@ -35,11 +35,11 @@ func withChannel(t *testing.T, semantics, order string, test func(t *testing.T, 
 	bubble.Test(t, func(t *testing.T) {
 		in := &incident{running: start(t, single(t))}
 		defer func() { in.stop(); require.NoError(t, in.wait()) }()
-		in.mend()
+		in.fix()
 		web := bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			in.requests.Add(1)
-			(*in.answer.Load())(w, r.Header.Get("Ce-Type"), r.Header.Get("Ce-Id"))
+			(*in.response.Load())(w, r.Header.Get("Ce-Type"), r.Header.Get("Ce-Id"))
 		}))
 		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(
 			`{"semantics":%q,"order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, semantics, order, web.URL+"/secret-path"))
@@ -57,21 +57,21 @@ func ask[Out any](r *running, route string, body any) (out Out) {
 		text = string(b)
 	}
 	method, path, _ := strings.Cut(route, " ")
-	code, answer := r.request(method, path, "application/json", strings.NewReader(text))
-	require.Less(r.t, code, 300, answer)
-	require.NoError(r.t, json.Unmarshal([]byte(answer), &out))
+	code, response := r.request(method, path, "application/json", strings.NewReader(text))
+	require.Less(r.t, code, 300, response)
+	require.NoError(r.t, json.Unmarshal([]byte(response), &out))
 	return out
 }
 
-func (in *incident) answerWith(f func(w http.ResponseWriter, eventType, id string)) {
-	in.answer.Store(&f)
+func (in *incident) respondWith(f func(w http.ResponseWriter, eventType, id string)) {
+	in.response.Store(&f)
 }
 
-func (in *incident) mend() { in.answerWith(func(http.ResponseWriter, string, string) {}) }
+func (in *incident) fix() { in.respondWith(func(http.ResponseWriter, string, string) {}) }
 
 // refuseRefunds answers as an API would, with the event's id in the text.
-func (in *incident) refuseRefunds(why string) {
-	in.answerWith(func(w http.ResponseWriter, eventType, id string) {
+func (in *incident) rejectRefunds(why string) {
+	in.respondWith(func(w http.ResponseWriter, eventType, id string) {
 		if eventType == "order.refunded" {
 			http.Error(w, "order "+id+": "+why, http.StatusUnprocessableEntity)
 		}
@@ -85,8 +85,8 @@ func (in *incident) send(n int, eventType string) {
 		in.sent++
 		events = append(events, fmt.Sprintf(`{"specversion":"1.0","id":"o-%d","source":"/shop","type":%q,"partitionkey":"k%d","data":{}}`, in.sent, eventType, in.sent%5))
 	}
-	code, answer := in.request("POST", "/v1/channels/orders/events", "application/cloudevents-batch+json", strings.NewReader("["+strings.Join(events, ",")+"]"))
-	require.Equal(in.t, 200, code, answer)
+	code, response := in.request("POST", "/v1/channels/orders/events", "application/cloudevents-batch+json", strings.NewReader("["+strings.Join(events, ",")+"]"))
+	require.Equal(in.t, 200, code, response)
 	time.Sleep(2 * time.Second)
 }
 
@@ -120,7 +120,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
 		in.send(20, "order.paid")
 		in.requireWell()
-		in.answerWith(func(w http.ResponseWriter, _, _ string) { http.Error(w, "no upstream", http.StatusBadGateway) })
+		in.respondWith(func(w http.ResponseWriter, _, _ string) { http.Error(w, "no upstream", http.StatusBadGateway) })
 		for range 15 {
 			in.send(10, "order.paid")
 			time.Sleep(10 * time.Second)
@@ -138,7 +138,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 		require.Len(t, e.Findings, 1)
 		require.Contains(t, e.Findings[0].Consequence, "capacity for "+words.Seconds(*e.Backlog.CoversSeconds), "one response has one forecast")
 
-		in.mend()
+		in.fix()
 		require.True(t, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Probe)
 		in.requireWell()
 	})
@@ -146,7 +146,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 
 func TestStatusNamesTheTypeThatADestinationRefusesAndAReplayMendsIt(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
-		in.refuseRefunds("currency is required")
+		in.rejectRefunds("currency is required")
 		in.send(30, "order.paid")
 		in.send(12, "order.refunded")
 		f := in.onlyFinding("dead-letters")
@@ -154,7 +154,7 @@ func TestStatusNamesTheTypeThatADestinationRefusesAndAReplayMendsIt(t *testing.T
 		require.Regexp(t, `^The cause: 422 Unprocessable Entity “order o-\d+: currency is required”\.$`, f.Cause)
 		require.Equal(t, "1 emitter needs attention", in.status().Headline)
 
-		in.mend()
+		in.fix()
 		ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: in.groups("").Groups[0].Selector()})
 		in.requireWell()
 	})
@@ -162,7 +162,7 @@ func TestStatusNamesTheTypeThatADestinationRefusesAndAReplayMendsIt(t *testing.T
 
 func TestStatusNamesParkedKeysAndOneRetryFreesThemAll(t *testing.T) {
 	withIncident(t, "key", func(t *testing.T, in *incident) {
-		in.refuseRefunds("currency is required")
+		in.rejectRefunds("currency is required")
 		in.send(5, "order.refunded")
 		in.send(40, "order.paid")
 		f := in.onlyFinding("keys-parked")
@@ -172,7 +172,7 @@ func TestStatusNamesParkedKeysAndOneRetryFreesThemAll(t *testing.T) {
 		require.Equal(t, []uint64{45, 5}, []uint64{row.Pending, row.Parked})
 		require.EqualValues(t, 5, in.groups("").Events)
 
-		in.mend()
+		in.fix()
 		job := ask[apitype.Job](in.running, "POST /v1/jobs", `{"kind":"dead_letters","channel":"orders","emitter":"billing"}`)
 		require.Equal(t, []string{"this leaves out 5 parked events, still pending; send them with: penstock emitter retry orders/billing"}, job.Warnings)
 		require.Equal(t, 5, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Keys)
@@ -182,15 +182,15 @@ func TestStatusNamesParkedKeysAndOneRetryFreesThemAll(t *testing.T) {
 
 func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
-		in.refuseRefunds("currency is required")
+		in.rejectRefunds("currency is required")
 		in.send(9, "order.refunded")
-		in.refuseRefunds("no such customer")
+		in.rejectRefunds("no such customer")
 		in.send(4, "order.refunded")
 		groups := in.groups("").Groups
 		require.Len(t, groups, 2, "the ids in the responses make no difference")
 		require.Equal(t, []uint64{9, 4}, []uint64{groups[0].Events, groups[1].Events})
 		in.send(2, "order.refunded")
-		in.refuseRefunds("currency is required")
+		in.rejectRefunds("currency is required")
 		in.send(3, "order.refunded")
 
 		query := "?type=order.*&fingerprint=" + groups[1].Fingerprint + "&until=" + groups[1].Selector().Until
@@ -198,14 +198,14 @@ func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T)
 		_, export := in.request("GET", "/v1/dlq/export"+query, "", nil)
 		require.Equal(t, 4, strings.Count(export, "\n"))
 		for path, body := range map[string]string{"/v1/dlq/discard/selected": `"reason":"x"`, "/v1/jobs": `"kind":"dead_letters"`} {
-			code, answer := in.request("POST", path, "application/json", strings.NewReader(`{"channel":"orders","emitter":"billing","until":"0s","at_most":17,`+body+`}`))
+			code, response := in.request("POST", path, "application/json", strings.NewReader(`{"channel":"orders","emitter":"billing","until":"0s","at_most":17,`+body+`}`))
 			require.Equal(t, http.StatusConflict, code)
-			require.Contains(t, answer, "selects 18 events")
+			require.Contains(t, response, "selects 18 events")
 		}
 		discarded := ask[apitype.Discarded](in.running, "POST /v1/dlq/discard/selected", apitype.DiscardRequest{Selector: groups[1].Selector(), AtMost: 4, Reason: "test data"})
 		require.Equal(t, []uint64{4, 4, 0}, []uint64{discarded.Selected, discarded.Discarded, discarded.Remaining})
 
-		in.mend()
+		in.fix()
 		job := ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: groups[0].Selector()})
 		require.EqualValues(t, 9, job.Total)
 		time.Sleep(2 * time.Second)
@@ -216,13 +216,13 @@ func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T)
 
 func TestATestOfAWebhookSendsOneMarkedEventAndIsAudited(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
-		in.answerWith(func(w http.ResponseWriter, eventType, _ string) { http.Error(w, "unknown type "+eventType, 400) })
+		in.respondWith(func(w http.ResponseWriter, eventType, _ string) { http.Error(w, "unknown type "+eventType, 400) })
 		result := ask[apitype.EmitterTest](in.running, "POST /v1/emitters/orders/billing/test", `{"reason":"new url"}`)
 		require.Equal(t, []any{false, 400, "unknown type penstock.test\n"}, []any{result.OK, result.Status, result.Response})
 		in.requireWell()
 		require.EqualValues(t, 1, in.requests.Load())
 
-		in.mend()
+		in.fix()
 		require.True(t, ask[apitype.EmitterTest](in.running, "POST /v1/emitters/orders/billing/test", "").OK)
 		records := ask[apitype.AuditPage](in.running, "GET /v1/audit?action=emitter.test", "").Records
 		require.Equal(t, []string{"failure", "success"}, []string{records[0].Result, records[1].Result})
@@ -281,7 +281,7 @@ func TestHistorySurvivesARestartAndShowsItsGap(t *testing.T) {
 
 func TestAnOutageIsStillAFindingAfterARestart(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
-		in.answerWith(func(w http.ResponseWriter, _, _ string) {
+		in.respondWith(func(w http.ResponseWriter, _, _ string) {
 			w.Header().Set("Retry-After", "240")
 			w.WriteHeader(http.StatusServiceUnavailable)
 		})
@@ -298,7 +298,7 @@ func TestAnOutageIsStillAFindingAfterARestart(t *testing.T) {
 
 func TestOneLostEventOfAnAtMostOnceChannelIsAFindingWithItsCause(t *testing.T) {
 	withChannel(t, "at-most-once", "none", func(t *testing.T, in *incident) {
-		in.refuseRefunds("currency is required")
+		in.rejectRefunds("currency is required")
 		in.send(1, "order.refunded")
 		f := in.onlyFinding("emitter-failing")
 		require.Equal(t, "orders/billing loses events", f.Title)

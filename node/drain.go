@@ -16,7 +16,7 @@ const (
 	uploadGrace = 2 * time.Second
 	// hurryLimit is how long a drain may continue after Options.Hurry is closed.
 	hurryLimit = 5 * time.Second
-	// shutdownLimit bounds the wait for answers to be written, and for handlers whose connection was closed to notice.
+	// shutdownLimit bounds the wait for responses to be written, and for handlers whose connection was closed to notice.
 	shutdownLimit = time.Second
 )
 
@@ -30,7 +30,7 @@ func emitterFlush(drain time.Duration) time.Duration  { return min(5*time.Second
 func leaveFor(drain time.Duration) time.Duration      { return min(2*time.Second, drain/8) }
 
 // delayDrain gives load balancers the time to notice that the node is not ready. They send requests until then, and
-// some senders never repeat a refused webhook.
+// some senders never retry a rejected webhook.
 func (n *Node) delayDrain() {
 	delay := n.cfg.DrainDelay.Duration()
 	if delay == 0 {
@@ -44,7 +44,7 @@ func (n *Node) delayDrain() {
 	}
 }
 
-// drain stops the node in the order required by DESIGN 7. It rejects new work, answers accepted requests,
+// drain stops the node in the order required by DESIGN 7. It rejects new work, finishes accepted requests,
 // commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it write the
 // clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
@@ -54,7 +54,7 @@ func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan 
 	defer cancel()
 	close(n.leaving)
 	n.cluster.Leave()
-	n.api.BeginDrain() // first, so that aborted uploads are answered with shutting-down
+	n.api.BeginDrain() // first, so that aborted uploads get the problem shutting-down
 	defer n.hurryWith(ctx, cancel)()
 
 	var failures []error
@@ -115,7 +115,7 @@ func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop f
 }
 
 // finishRequests waits for all accepted requests. After the grace period it aborts unfinished uploads, and
-// answers them as not committed.
+// responds to them as not committed.
 func (n *Node) finishRequests(ctx context.Context) error {
 	grace := time.AfterFunc(uploadsFor(time.Duration(n.cfg.Drain)), n.api.CutBodies)
 	defer grace.Stop()

@@ -25,7 +25,7 @@ func featureMax(c config.Cluster) uint32 {
 	return uint32(min(c.MaxFeatureLevel, fsm.FeatureLevel))
 }
 
-// checkCommand runs on the leader. It refuses a command that this binary, or another member's, could not apply.
+// checkCommand runs on the leader. It rejects a command that this binary, or another member's, could not apply.
 func (n *Node) checkCommand(b []byte) error {
 	if err := fsm.Check(b); err != nil {
 		return err

@@ -34,11 +34,11 @@ func (r *running) sendRaw(t *testing.T, text string) *bufio.Reader {
 }
 
 func nextStatus(t *testing.T, in *bufio.Reader) int {
-	answer, err := http.ReadResponse(in, nil)
+	response, err := http.ReadResponse(in, nil)
 	require.NoError(t, err)
-	_, err = io.Copy(io.Discard, answer.Body)
+	_, err = io.Copy(io.Discard, response.Body)
 	require.NoError(t, err)
-	return answer.StatusCode
+	return response.StatusCode
 }
 
 func numbered(format string, n int) string {

@@ -20,7 +20,7 @@ func (n *Node) openIngest() {
 func ingestConfig(l config.Limits) ingest.Config {
 	return ingest.Config{
 		Limits:        event.Limits{EventBytes: int(l.EventBytes), BodyBytes: int(l.BodyBytes), Events: l.Events, Depth: l.Depth},
-		InFlight:      min(l.InFlight, l.Connections), // otherwise one caller's share could hold every connection
+		InFlight:      min(l.InFlight, l.Connections), // otherwise one caller's quota could hold every connection
 		InFlightBytes: int64(l.InFlightBytes),
 	}
 }

@@ -106,7 +106,7 @@ type Node struct {
 	cores       *cores.Cores // for the heavy work of the API and of sources
 	ingest      *ingest.Service
 	api         *api.API
-	acts        chan audit.Action // this node's own actions, for the audit trail
+	actions     chan audit.Action // this node's own actions, for the audit trail
 	removed     chan error        // what the cluster says when this node is no longer a member
 }
 
@@ -115,7 +115,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	n = &Node{
 		cfg: cfg, running: cfg, opts: opts, log: opts.Logger,
 		storage: storage.New(cfg, opts.Host, opts.Logger, opts.Fatal), registry: telemetry.NewRegistry(),
-		removed: make(chan error, 1), acts: make(chan audit.Action, 4), leaving: make(chan struct{}),
+		removed: make(chan error, 1), actions: make(chan audit.Action, 4), leaving: make(chan struct{}),
 	}
 	n.home = storage.NewHome(n.storage, n.registry, n.startStandby)
 	defer func() {
@@ -215,7 +215,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: storage.InitCommand, ReportExtra: n.report,
 		SnapshotRoom: n.storage.SpaceForState, Lock: n.storage.Lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
-		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.act,
+		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.queueAction,
 	}), log, n.storage.StateMachine())
 	if err == nil {
 		n.clock.Store(n.cluster.Cluster)
@@ -375,7 +375,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.storage.Run(ctx) })
 	wg.Go(func() { n.storage.AuditRecoveries(ctx, n.audit, n.cluster.IsLeader) })
 	wg.Go(func() { n.trimCaches(ctx) })
-	wg.Go(func() { n.recordActs(ctx) })
+	wg.Go(func() { n.recordActions(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.recordRemovals(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })

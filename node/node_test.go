@@ -197,8 +197,8 @@ func TestCleanStopKeepsAcknowledgedEvents(t *testing.T) {
 // node stops cleanly.
 func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 	for name, end := range map[string]struct {
-		drain time.Duration
-		act   func(*running)
+		drain  time.Duration
+		action func(*running)
 	}{
 		"short drain":   {time.Second, func(r *running) { r.stop() }},
 		"second signal": {time.Minute, func(r *running) { r.stop(); close(r.hurry) }},
@@ -226,10 +226,10 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 				return strings.Contains(body, `penstock_node_in_flight_requests 1`)
 			}, 5*time.Second, 5*time.Millisecond)
 			begin := time.Now()
-			end.act(r)
-			answer := <-got
-			require.Equal(t, 503, answer.code, answer.body)
-			require.Contains(t, answer.body, `"committed":"no"`)
+			end.action(r)
+			response := <-got
+			require.Equal(t, 503, response.code, response.body)
+			require.Contains(t, response.body, `"committed":"no"`)
 			require.NoError(t, r.wait())
 			require.True(t, r.marker())
 			require.Less(t, time.Since(begin), 10*time.Second)

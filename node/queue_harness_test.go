@@ -101,7 +101,7 @@ func (q queues) must(action string, in params) sqsclient.Out {
 	return out
 }
 
-func (q queues) refuses(text, action string, in params) {
+func (q queues) rejects(text, action string, in params) {
 	q.t.Helper()
 	_, err := q.Call(q.t.Context(), action, in)
 	require.ErrorContains(q.t, err, text, "%s %.200v", action, in)

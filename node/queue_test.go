@@ -52,11 +52,11 @@ func TestALeaseEndsOnTimeAndAChangeCountsFromItsCall(t *testing.T) {
 		require.Equal(t, first.Attributes["ApproximateFirstReceiveTimestamp"], second.Attributes["ApproximateFirstReceiveTimestamp"])
 
 		q.must("ChangeMessageVisibility", handleOf(first, 0))
-		q.refuses("expired", "ChangeMessageVisibility", handleOf(first, 1))
+		q.rejects("expired", "ChangeMessageVisibility", handleOf(first, 1))
 		q.gets(1) // the old handle has not touched the new lease
 		q.ack(first)
 		q.ack(second)
-		q.refuses("InvalidParameterValue", "ChangeMessageVisibility", handleOf(second, 1))
+		q.rejects("InvalidParameterValue", "ChangeMessageVisibility", handleOf(second, 1))
 		require.Equal(t, "0 0 0", q.counts())
 	})
 }
@@ -67,7 +67,7 @@ func TestALateAcknowledgementDoesNotFreeTheKeyOfAnotherWorker(t *testing.T) {
 		q.send("a1", "a2")
 		late := q.gets(0, "a1")[0]
 		q.gets(30, "a1")
-		q.refuses("expired", "DeleteMessage", handleOf(late, 0))
+		q.rejects("expired", "DeleteMessage", handleOf(late, 0))
 		q.gets(1)
 	})
 }
@@ -114,7 +114,7 @@ func TestAFailingEventBecomesADeadLetterAndAReplayBringsItOnlyToItsQueue(t *test
 		last := q.gets(1, m.Body)[0]
 		time.Sleep(2 * time.Second)
 		q.gets(1)
-		q.refuses("expired", "DeleteMessage", handleOf(last, 0))
+		q.rejects("expired", "DeleteMessage", handleOf(last, 0))
 		story := func(state string) apitype.Delivery {
 			d := q.explain(m.MessageID)
 			require.Equal(t, state, d.State)
@@ -347,7 +347,7 @@ func TestARedriveEmptiesAFullBacklogIntoAQueueOfTheSameChannel(t *testing.T) {
 			_, _ = rand.Read(random)
 			q.send(base64.StdEncoding.EncodeToString(random))
 		}
-		q.refuses("max_unresolved", "SendMessage", params{"MessageBody": "a"})
+		q.rejects("max_unresolved", "SendMessage", params{"MessageBody": "a"})
 		time.Sleep(time.Second)
 		require.Len(t, q.receive(0), 1)
 		require.EqualValues(t, 1, q.ledger("c")[0].Moved)

@@ -29,8 +29,8 @@ func stoppedWithSegments(t *testing.T) config.Config {
 			_, _ = random.Read(data)
 			fmt.Fprintf(&body, "\"%x\"\n", data)
 		}
-		code, answer := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader(body.String()))
-		require.Equal(t, 200, code, answer)
+		code, response := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader(body.String()))
+		require.Equal(t, 200, code, response)
 	}
 	r.stop()
 	require.NoError(t, r.wait())

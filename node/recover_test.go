@@ -178,18 +178,18 @@ func TestInspectionKeepsALogWithoutItsMarkInDoubt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := stoppedWithEvents(t)
 		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, logDir, "mark")))
-		refused := func(when string) {
+		rejected := func(when string) {
 			err := Run(t.Context(), cfg, quiet(t))
 			require.Equal(t, datadir.ExitDamage, ExitCode(err), "%s: %v", when, err)
 			require.ErrorContains(t, err, "a cluster of one has no other copy", when)
 		}
-		refused("before")
+		rejected("before")
 		for range 2 {
 			plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 			require.NoError(t, err)
 			require.NotNil(t, plan.Doubt)
 			require.Contains(t, strings.Join(plan.MayLose, "\n"), "the log's mark is lost")
-			refused("after a look")
+			rejected("after a look")
 		}
 		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 		require.NoError(t, err)

@@ -17,9 +17,9 @@ func (n *Node) replaceLostVoters(ctx context.Context) {
 }
 
 func (n *Node) auditReplacement(ctx context.Context, node, reason string, do func() error) error {
-	act := audit.Action{Actor: "node " + n.cfg.Node.ID, Name: "cluster.replace", Reason: reason, Targets: []string{node}}
+	action := audit.Action{Actor: "node " + n.cfg.Node.ID, Name: "cluster.replace", Reason: reason, Targets: []string{node}}
 	var failed error
-	err := n.audit.Do(ctx, act, func([16]byte) (result, detail string) {
+	err := n.audit.Do(ctx, action, func([16]byte) (result, detail string) {
 		if failed = do(); failed != nil {
 			return fsm.AuditUnknown, failed.Error() // Raft may still commit a step
 		}

@@ -171,7 +171,7 @@ func (n *Node) server(handler http.Handler, longest time.Duration) *http.Server 
 		IdleTimeout:    time.Duration(n.cfg.Limits.Idle),
 		MaxHeaderBytes: int(n.cfg.Limits.HeaderBytes),
 		ErrorLog:       slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
-		// Otherwise net/http answers "OPTIONS *" itself, outside all limits.
+		// Otherwise net/http responds to "OPTIONS *" itself, outside all limits.
 		DisableGeneralOptionsHandler: true,
 	}
 }

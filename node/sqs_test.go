@@ -30,21 +30,21 @@ func TestEachRoleMayDoOnlyItsActions(t *testing.T) {
 				if strings.Contains(allowed, key) {
 					caller.must(action, in)
 				} else {
-					caller.refuses("AccessDenied", action, in)
+					caller.rejects("AccessDenied", action, in)
 				}
 				if key != "operator" {
-					caller.on("other").refuses("AccessDenied", action, in)
-					caller.on("none").refuses("AccessDenied", action, in)
+					caller.on("other").rejects("AccessDenied", action, in)
+					caller.on("none").rejects("AccessDenied", action, in)
 				}
 			}
 		}
 		for _, action := range []string{"DeleteQueue", "SetQueueAttributes"} {
 			in := params{"Attributes": params{"DelaySeconds": "1"}}
-			q.as("operator").on("other").refuses("AccessDenied", action, in)
-			q.refuses("channel apply", action, in)
+			q.as("operator").on("other").rejects("AccessDenied", action, in)
+			q.rejects("channel apply", action, in)
 		}
-		q.as("withquota").on("new").refuses("AccessDenied", "CreateQueue", nil)
-		q.as("unknownkey").refuses("InvalidClientTokenId", "ListQueues", nil)
+		q.as("withquota").on("new").rejects("AccessDenied", "CreateQueue", nil)
+		q.as("unknownkey").rejects("InvalidClientTokenId", "ListQueues", nil)
 		require.Equal(t, []string{q.URL + "/000000000000/q"}, q.as("aworkerkey").must("ListQueues", nil).QueueURLs)
 		q.nodes[0].token = sqsclient.Secret
 		status, _ := q.nodes[0].request("GET", "/v1/channels", "", nil)
@@ -58,8 +58,8 @@ func TestAQuotaLimitsSendsAndReceivesButNoAcknowledgement(t *testing.T) {
 		q.send("a", "b", "c")
 		limited := q.as("withquota")
 		held := limited.gets(30, "a", "b", "c")
-		limited.refuses("RequestThrottled", "ReceiveMessage", nil)
-		limited.refuses("RequestThrottled", "SendMessage", params{"MessageBody": "d"})
+		limited.rejects("RequestThrottled", "ReceiveMessage", nil)
+		limited.rejects("RequestThrottled", "SendMessage", params{"MessageBody": "d"})
 		extend := func() error {
 			return limited.Each(t.Context(), "ChangeMessageVisibility", 10, func(int) params { return handleOf(held[0], 30) })
 		}
@@ -77,7 +77,7 @@ func TestAWorkerMayExtendTheLeaseOfAMessageThatUsedUpItsQuotaOfBytes(t *testing.
 		q.send(strings.Repeat("a", 200<<10))
 		limited := q.as("fewbytes")
 		limited.must("ChangeMessageVisibility", handleOf(limited.receive(30)[0], 30))
-		limited.refuses("RequestThrottled", "ReceiveMessage", nil)
+		limited.rejects("RequestThrottled", "ReceiveMessage", nil)
 	})
 }
 
@@ -91,8 +91,8 @@ func TestAHandleWorksOnlyAtTheQueueThatMadeIt(t *testing.T) {
 		old, foreign := first(q), first(q.on("Q"))
 		q.must("DeleteQueue", nil)
 		first(q)
-		q.refuses("ReceiptHandleIsInvalid", "DeleteMessage", old)
-		q.refuses("ReceiptHandleIsInvalid", "DeleteMessage", foreign)
+		q.rejects("ReceiptHandleIsInvalid", "DeleteMessage", old)
+		q.rejects("ReceiptHandleIsInvalid", "DeleteMessage", foreign)
 		require.Equal(t, "0 1 0", q.counts())
 	})
 }
@@ -139,7 +139,7 @@ func TestADrainingQueueTakesNoMessage(t *testing.T) {
 		q.declare("", "")
 		q.send("a")
 		q.declare("", `"draining":true`)
-		q.refuses("draining", "SendMessage", params{"MessageBody": "b"})
+		q.rejects("draining", "SendMessage", params{"MessageBody": "b"})
 		q.gets(1, "a")
 	})
 }
@@ -183,7 +183,7 @@ func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
 			{"UnsupportedOperation", "AddPermission", nil},
 			{"InvalidAction", "Publish", nil},
 		} {
-			q.refuses(c.want, c.action, c.in)
+			q.rejects(c.want, c.action, c.in)
 		}
 	})
 }

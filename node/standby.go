@@ -22,7 +22,7 @@ type standby struct {
 	server *http.Server
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	epoch  uint64 // of the holder that was logged last
+	epoch  uint64 // of the active node that was logged last
 }
 
 func (n *Node) startStandby() (storage.Standby, error) {

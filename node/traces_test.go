@@ -33,9 +33,9 @@ func TestWithTracingOffAContextIsKeptHandedOnAndShown(t *testing.T) {
 			resp, err := bubble.Client(t).Do(req)
 			require.NoError(t, err)
 			defer resp.Body.Close()
-			answer, _ := io.ReadAll(resp.Body)
-			require.Equal(t, 200, resp.StatusCode, "%s", answer)
-			require.NoError(t, json.Unmarshal(answer, &out))
+			response, _ := io.ReadAll(resp.Body)
+			require.Equal(t, 200, resp.StatusCode, "%s", response)
+			require.NoError(t, json.Unmarshal(response, &out))
 			return out
 		}
 		pageOf := func(sent apitype.SendResult) string {
@@ -44,8 +44,8 @@ func TestWithTracingOffAContextIsKeptHandedOnAndShown(t *testing.T) {
 
 		sent, header := send("a", first), <-arrived
 		require.Equal(t, []string{first, first, "a=1"}, []string{header.Get("traceparent"), header.Get("ce-traceparent"), header.Get("tracestate")})
-		repeat := send("a", second)
-		require.Equal(t, []int{1, 0}, []int{repeat.Duplicates, repeat.Conflicts})
+		duplicate := send("a", second)
+		require.Equal(t, []int{1, 0}, []int{duplicate.Duplicates, duplicate.Conflicts})
 		_, body = s.request("GET", "/v1/channels/orders/events", "", nil)
 		require.Contains(t, body, `"traceparent":"`+first+`","tracestate":"a=1"`)
 		require.Contains(t, pageOf(sent), `href="https://traces.example/?q=`+id+`&amp;view=1"`)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Caller says who has sent a request, and what the answering node allows that caller.
+// Caller says who has sent a request, and what the responding node allows that caller.
 type Caller struct {
 	Name       string `json:"name"`       // as in the audit trail
 	Credential string `json:"credential"` // token | oidc | cert | none

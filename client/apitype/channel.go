@@ -40,10 +40,10 @@ type ChannelDedup struct {
 	// Window is the effective dedup window. Shortened means that ids were dropped earlier than the spec declares.
 	Window    Duration `json:"window"`
 	Shortened bool     `json:"shortened"`
-	Full      float64  `json:"full"` // the used fraction of the channel's share, from 0 to 1
+	Full      float64  `json:"full"` // the used fraction of the channel's quota, from 0 to 1
 }
 
-// Outage tells how long an outage of a destination the limits of the answering node cover.
+// Outage tells how long an outage of a destination the limits of the responding node cover.
 type Outage struct {
 	OnUnresolved string           `json:"on_unresolved"` // with the default resolved
 	Log          Usage            `json:"log"`
@@ -57,7 +57,7 @@ type Usage struct {
 	CoversSeconds *float64 `json:"covers_seconds,omitempty"` // nil while no events arrive
 }
 
-// Applied is the answer to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec. Spec is
+// Applied is the response to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec. Spec is
 // redacted, as in Channel.
 type Applied struct {
 	Changed   bool            `json:"changed"`
@@ -69,7 +69,7 @@ type Applied struct {
 	Warnings  []string        `json:"warnings,omitempty"`
 }
 
-// ChannelPreview is the answer to a dry run of a PUT. Index and Version describe the existing channel, and are 0
+// ChannelPreview is the response to a dry run of a PUT. Index and Version describe the existing channel, and are 0
 // for a new one.
 type ChannelPreview struct {
 	Changed   bool     `json:"changed"`
@@ -108,7 +108,7 @@ type CheckStep struct {
 	Warning bool `json:"warning,omitempty"`
 }
 
-// PauseState is the answer to a pause or resume. Either Emitter or Source is set.
+// PauseState is the response to a pause or resume. Either Emitter or Source is set.
 type PauseState struct {
 	Channel string `json:"channel"`
 	Emitter string `json:"emitter,omitempty"`

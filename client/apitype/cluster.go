@@ -57,7 +57,7 @@ type Member struct {
 	Reachable       bool   `json:"reachable"`
 	LastIndex       uint64 `json:"last_index"`
 	AppliedIndex    uint64 `json:"applied_index"`
-	Lag             uint64 `json:"lag"` // entries behind the answering node
+	Lag             uint64 `json:"lag"` // entries behind the responding node
 	Incarnation     uint64 `json:"incarnation"`
 	PayloadComplete bool   `json:"payload_complete"`
 	Health          string `json:"health"`
@@ -94,7 +94,7 @@ type DedupRequest struct {
 	Bound Size `json:"bound"`
 }
 
-// Health is the answer of /healthz and /readyz.
+// Health is the response of /healthz and /readyz.
 type Health struct {
 	NodeID string `json:"node_id"`
 	Status string `json:"status"` // ok | ready

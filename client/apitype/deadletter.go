@@ -8,7 +8,7 @@ type DeadLetter struct {
 	Position       Position `json:"position"`
 	State          string   `json:"state"`
 	Class          string   `json:"class"`
-	Status         int      `json:"status,omitempty"` // 0 if the last attempt got no answer
+	Status         int      `json:"status,omitempty"` // 0 if the last attempt got no response
 	Attempts       uint32   `json:"attempts"`
 	Reason         string   `json:"reason"`
 	DeadLetteredAt string   `json:"dead_lettered_at,omitempty"`
@@ -69,7 +69,7 @@ type ActionRequest struct {
 	IgnoreFilter bool `json:"ignore_filter,omitempty"`
 }
 
-// ActionResult is the answer to a replay or a discard.
+// ActionResult is the response to a replay or a discard.
 type ActionResult struct {
 	Intent    string         `json:"intent,omitempty"` // the id of the audit record
 	RequestID string         `json:"request_id"`

@@ -1,8 +1,8 @@
 // Package apitype has the JSON bodies of Penstock's HTTP API, each of them once. The server encodes these types,
 // package client decodes them, and docs/reference/openapi.yaml is generated from them.
 //
-// The bytes of an answer are public: the names and the order of its fields, omitted fields, and null against [].
-// Releases only add fields, so a client must ignore those that it does not know. The server refuses a request with an
+// The bytes of a response are public: the names and the order of its fields, omitted fields, and null against [].
+// Releases only add fields, so a client must ignore those that it does not know. The server rejects a request with an
 // unknown field.
 //
 // A channel's spec is a json.RawMessage, because only the server can validate it (docs/reference/channels.md).

@@ -11,7 +11,7 @@ const (
 	EmitterDown    = "down"    // every request fails
 	EmitterBlocked = "blocked" // Penstock itself cannot go on
 	EmitterPaused  = "paused"
-	EmitterUnknown = "unknown" // it is starting, or its owner does not answer
+	EmitterUnknown = "unknown" // it is starting, or its owner does not respond
 )
 
 // Emitter is the status of one emitter. What only the owner knows begins anew when the emitter moves or restarts.
@@ -29,7 +29,7 @@ type Emitter struct {
 
 	// OldestPending is when that event was accepted. While the emitter does not run, it can be a minute too early.
 	OldestPending time.Time `json:"oldest_pending,omitzero"`
-	// Backlog is set only in the answer for one emitter.
+	// Backlog is set only in the response for one emitter.
 	Backlog *Usage `json:"backlog,omitempty"`
 	// ParkedKeys counts the batches that Ledger.Parked is in.
 	ParkedKeys uint64 `json:"parked_keys"`
@@ -47,7 +47,7 @@ type Emitter struct {
 // EmitterList has emitters by channel, and then in the order of the spec.
 type EmitterList struct {
 	Emitters []Emitter `json:"emitters"`
-	Silent   []string  `json:"silent,omitempty"` // the nodes that did not answer
+	Silent   []string  `json:"silent,omitempty"` // the nodes that did not respond
 }
 
 // EmitterDetail is one emitter with its findings.
@@ -64,12 +64,12 @@ type Queue struct {
 	LastReceive time.Time `json:"last_receive,omitzero"`
 }
 
-// Purged is the answer to the purge of a queue.
+// Purged is the response to the purge of a queue.
 type Purged struct {
 	Discarded uint64 `json:"discarded"`
 }
 
-// Retried is the answer to a retry of an emitter. The attempts start at once, but the answer does not wait for them.
+// Retried is the response to a retry of an emitter. The attempts start at once, but the response does not wait for them.
 type Retried struct {
 	Keys int `json:"keys"` // the order keys, parked or not, whose first event is tried again
 	// Probe means that the destination counted as down, and is now probed.
@@ -81,9 +81,9 @@ type Retried struct {
 type EmitterTest struct {
 	OK     bool   `json:"ok"`
 	Node   string `json:"node"`             // that made the test
-	Status int    `json:"status,omitempty"` // of the webhook's answer
+	Status int    `json:"status,omitempty"` // of the webhook's response
 	Detail string `json:"detail"`
-	// Response is the start of a webhook's answer to a failed request. Only consumers see it.
+	// Response is the start of a webhook's response to a failed request. Only consumers see it.
 	Response string   `json:"response,omitempty"`
 	EventID  string   `json:"event_id,omitempty"` // of the request to a webhook
 	Took     Duration `json:"took"`

@@ -25,7 +25,7 @@ type Selector struct {
 type Groups struct {
 	Groups []Group `json:"groups"`
 	Events uint64  `json:"events"`
-	// Complete is false while the node still reads types or answers. Ask again for them. Unread counts the events
+	// Complete is false while the node still reads types or responses. Ask again for them. Unread counts the events
 	// whose type is missing for that reason. They are in groups without a type, or left out if the selector has one.
 	Complete bool   `json:"complete"`
 	Unread   uint64 `json:"unread,omitempty"`
@@ -37,7 +37,7 @@ type Group struct {
 	Emitter string `json:"emitter"`
 	State   string `json:"state"`
 	Type    string `json:"type,omitempty"` // empty if it is not known
-	// Fingerprint stands for class, status, reason and the destination's answer, apart from ids and numbers in them. It
+	// Fingerprint stands for class, status, reason and the destination's response, apart from ids and numbers in them. It
 	// is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	Class       string `json:"class,omitempty"`
@@ -47,7 +47,7 @@ type Group struct {
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
 	LastHour []uint32  `json:"last_hour"`
-	// Example is the id of the newest dead letter, and Reason is its reason. Response is an answer of the destination
+	// Example is the id of the newest dead letter, and Reason is its reason. Response is a response of the destination
 	// to one of the group, or says why one is invalid. Only consumers see it.
 	Example  string `json:"example,omitempty"`
 	Reason   string `json:"reason"`
@@ -55,9 +55,9 @@ type Group struct {
 }
 
 // Selector selects the group's events, and none that fails later. It can select more: if the group has no fingerprint,
-// if the result has no type, or while types are unread. So an act should also pass Events as its AtMost.
+// if the result has no type, or while types are unread. So an action should also pass Events as its AtMost.
 func (g Group) Selector() Selector {
-	if strings.Contains(g.Type, "*") { // a selector would refuse it, or take it for a prefix
+	if strings.Contains(g.Type, "*") { // a selector would reject it, or take it for a prefix
 		g.Type = ""
 	}
 	return Selector{
@@ -69,7 +69,7 @@ func (g Group) Selector() Selector {
 // DiscardRequest gives up the selected dead letters of one emitter.
 type DiscardRequest struct {
 	Selector
-	// AtMost, unless it is 0, refuses the request if it selects more events.
+	// AtMost, unless it is 0, rejects the request if it selects more events.
 	AtMost uint64 `json:"at_most,omitempty"`
 	Reason string `json:"reason,omitempty"` // required, except in a dry run
 	DryRun bool   `json:"dry_run,omitempty"`
@@ -81,7 +81,7 @@ type Discarded struct {
 	Selected  uint64 `json:"selected"`
 	Discarded uint64 `json:"discarded"`
 	InReplay  uint64 `json:"in_replay"` // these stay
-	// Remaining were beyond the size or the time of one request. Repeat it, with Until, until there are none.
+	// Remaining were beyond the size or the time of one request. Send it again, with Until, until there are none.
 	Remaining uint64 `json:"remaining"`
 	// Until is the time of the latest selected failure. In the next request it protects what fails from now on.
 	Until    string   `json:"until,omitempty"`

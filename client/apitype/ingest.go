@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// The headers of an answer to an ingest request. Their values are node ids. HeaderLeader is absent if the node knows no leader.
+// The headers of a response to an ingest request. Their values are node ids. HeaderLeader is absent if the node knows no
+// leader.
 const (
 	HeaderNode   = "Penstock-Node"
 	HeaderLeader = "Penstock-Leader"
 )
 
-// SendResult is the answer to an ingest request, whose events are all committed.
+// SendResult is the response to an ingest request, whose events are all committed.
 type SendResult struct {
 	Index      uint64      `json:"index"` // of the log entry
 	Accepted   int         `json:"accepted"`
@@ -94,7 +95,7 @@ type Source struct {
 	GapSince time.Time `json:"gap_since,omitzero"`
 }
 
-// GapDecision is the answer to a skip or a retry of a source that has stopped at a gap.
+// GapDecision is the response to a skip or a retry of a source that has stopped at a gap.
 type GapDecision struct {
 	Channel string `json:"channel"`
 	Source  string `json:"source"`

@@ -18,7 +18,7 @@ type JobRequest struct {
 	IgnoreFilter bool   `json:"ignore_filter,omitempty"`
 	NewIDs       bool   `json:"new_ids,omitempty"`
 	Reason       string `json:"reason,omitempty"`
-	DryRun       bool   `json:"dry_run,omitempty"` // the answer is then a JobPreview
+	DryRun       bool   `json:"dry_run,omitempty"` // the response is then a JobPreview
 }
 
 // Job is a replay job. Total is the sum of the other counts.
@@ -43,7 +43,7 @@ type Job struct {
 	Pending   uint64 `json:"pending"`
 
 	Failures []JobFailure `json:"failures,omitempty"` // only in a lookup by id
-	Warnings []string     `json:"warnings,omitempty"` // only in the answer to its start
+	Warnings []string     `json:"warnings,omitempty"` // only in the response to its start
 }
 
 // JobFailure describes the undelivered events of one batch.
@@ -71,7 +71,7 @@ type JobList struct {
 	Jobs []Job `json:"jobs"`
 }
 
-// JobState is the answer to a pause, resume or cancel of a job.
+// JobState is the response to a pause, resume or cancel of a job.
 type JobState struct {
 	ID    string `json:"id"`
 	State string `json:"state"`

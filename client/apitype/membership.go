@@ -17,7 +17,7 @@ type DemoteRequest struct {
 	Suffrage string `json:"suffrage,omitempty"`
 }
 
-// MemberChanged is the answer to a change of the members.
+// MemberChanged is the response to a change of the members.
 type MemberChanged struct {
 	ID     string `json:"id"`
 	Status string `json:"status"` // always ok
@@ -29,13 +29,13 @@ type TransferRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Transferred is the answer to a TransferRequest.
+// Transferred is the response to a TransferRequest.
 type Transferred struct {
-	Leader string `json:"leader"` // as the answering node knows it; empty during the election
+	Leader string `json:"leader"` // as the responding node knows it; empty during the election
 	Status string `json:"status"` // always ok
 }
 
-// SnapshotTaken is the answer to a request for a snapshot.
+// SnapshotTaken is the response to a request for a snapshot.
 type SnapshotTaken struct {
 	Status string `json:"status"` // always ok
 }

@@ -46,9 +46,9 @@ type Problem struct {
 	First uint64 `json:"first,omitempty"`
 	// Leader is the current leader, if the node knows it.
 	Leader string `json:"leader,omitempty"`
-	// Standby is the name of the node that answers, if it is a standby that follows the log in a bucket.
+	// Standby is the name of the node that responds, if it is a standby that follows the log in a bucket.
 	Standby string `json:"standby,omitempty"`
-	// RetryAfterSeconds repeats the header Retry-After.
+	// RetryAfterSeconds copies the header Retry-After.
 	RetryAfterSeconds int `json:"retry_after_seconds,omitempty"`
 	// Committed is the outcome of a write: "no" or "unknown". It is empty if the kind implies the outcome.
 	Committed string `json:"committed,omitempty"`

@@ -5,9 +5,9 @@ import "time"
 // Status says how the whole cluster fares, and what is wrong with it.
 type Status struct {
 	Cluster string    `json:"cluster"` // the name
-	NodeID  string    `json:"node_id"` // of the node that answers
+	NodeID  string    `json:"node_id"` // of the node that responds
 	At      time.Time `json:"at"`      // the cluster's time
-	// Headline is the answer in one sentence, and Summary adds the state of the nodes and the ledgers.
+	// Headline is the response in one sentence, and Summary adds the state of the nodes and the ledgers.
 	Headline string `json:"headline"`
 	Summary  string `json:"summary"`
 	// Findings has the most urgent first, and at most 100. MoreFindings counts the others.
@@ -23,7 +23,7 @@ type Status struct {
 
 // The severities of findings.
 const (
-	Critical = "critical" // events are refused, lost or not delivered, or one more fault stops the cluster
+	Critical = "critical" // events are rejected, lost or not delivered, or one more fault stops the cluster
 	Warning  = "warning"
 )
 
@@ -48,7 +48,7 @@ type Finding struct {
 	Node    string `json:"node,omitempty"`
 }
 
-// Node is one member, as the answering node sees it.
+// Node is one member, as the responding node sees it.
 type Node struct {
 	ID     string `json:"id"`
 	Voter  bool   `json:"voter"`
@@ -58,7 +58,7 @@ type Node struct {
 	Owns   int    `json:"owns"`             // emitters
 }
 
-// The states of a Node. The answer lacks all that only a silent node knows.
+// The states of a Node. The response lacks all that only a silent node knows.
 const (
 	NodeReady    = "ready"
 	NodeNotReady = "not ready"
@@ -112,13 +112,13 @@ type ChannelSource struct {
 }
 
 // History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no
-// node that answered has watched it.
+// node that responded has watched it.
 type History struct {
 	From   time.Time `json:"from"`
 	To     time.Time `json:"to"`
 	Step   Duration  `json:"step"`
 	Points []Point   `json:"points"`
-	// Silent names the nodes that did not answer. The times of their emitters are missing.
+	// Silent names the nodes that did not respond. The times of their emitters are missing.
 	Silent []string `json:"silent,omitempty"`
 }
 

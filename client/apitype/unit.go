@@ -66,7 +66,7 @@ func (s Size) String() string {
 // MarshalText encodes s like String.
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalJSON accepts a string. It refuses every number but 0, because a number has no unit.
+// UnmarshalJSON accepts a string. It rejects every number but 0, because a number has no unit.
 func (s *Size) UnmarshalJSON(b []byte) (err error) {
 	switch text := string(b); {
 	case text == "null":

@@ -48,11 +48,11 @@ type app struct {
 // usageError marks invalid arguments or flags.
 type usageError struct{ error }
 
-// errReported fails a command whose output already explains the failure. errActUnknown does the same with the
+// errReported fails a command whose output already explains the failure. errActionUnknown does the same with the
 // exit code for an unknown outcome.
 var (
-	errReported   = errors.New("")
-	errActUnknown = fmt.Errorf("%w", errReported)
+	errReported      = errors.New("")
+	errActionUnknown = fmt.Errorf("%w", errReported)
 )
 
 // run parses and executes; it returns the exit code.
@@ -73,13 +73,13 @@ func (a *app) run(ctx context.Context, args []string) int {
 
 // hint returns advice for the errors that new users run into.
 func (a *app) hint(err error) string {
-	p, answered := client.AsProblem(err)
+	p, responded := client.AsProblem(err)
 	switch {
-	case !answered && errors.Is(err, syscall.ECONNREFUSED):
+	case !responded && errors.Is(err, syscall.ECONNREFUSED):
 		return " (is the node running? set its address with --addr or $PENSTOCK_ADDR)"
-	case !answered && errors.Is(err, syscall.ECONNRESET):
+	case !responded && errors.Is(err, syscall.ECONNRESET):
 		return " (is this the node's HTTP port?)"
-	case !answered:
+	case !responded:
 		return tlsHint(err)
 	case p.Kind() == "no-such-channel":
 		return " (see `penstock channel list`)"
@@ -105,7 +105,7 @@ func exitCode(err error) int {
 	switch {
 	case err == nil:
 		return exitOK
-	case errors.Is(err, errActUnknown):
+	case errors.Is(err, errActionUnknown):
 		return exitUnknown
 	case errors.Is(err, errNothingSent):
 		return exitNothingSent

@@ -122,7 +122,7 @@ func (a *app) ingest(ctx context.Context, f ingestFlags) error {
 	}
 	switch {
 	case r.Unknown > 0:
-		return errActUnknown
+		return errActionUnknown
 	case r.Failed():
 		return errReported
 	}
@@ -184,7 +184,7 @@ func targets(to string, given []string, c apitype.Cluster) ([]string, error) {
 	return out, nil
 }
 
-// benchChannel creates the channel if needed. It deduplicates, retains nothing and never refuses new ids.
+// benchChannel creates the channel if needed. It deduplicates, retains nothing and never rejects new ids.
 func benchChannel(ctx context.Context, c *client.Client, name string) error {
 	_, err := c.Channel(ctx, name)
 	if !client.NotFound(err) {

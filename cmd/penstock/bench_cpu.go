@@ -8,7 +8,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// serverCPU sums the CPU seconds in the metrics of all members. It fails if any member does not answer.
+// serverCPU sums the CPU seconds in the metrics of all members. It fails if any member does not respond.
 func (a *app) serverCPU(ctx context.Context, c apitype.Cluster) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -144,14 +144,14 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 	}
 	defer c.Close()
 	would := []apitype.ChannelPreview{}
-	var refused error
+	var rejected error
 	for _, ch := range channels {
 		one, err := c.PreviewChannel(ctx, ch.Name, ch.Canonical(), o)
 		if err != nil {
 			return fmt.Errorf("channel %q: %w", ch.Name, err)
 		}
 		if one.Rejected != "" {
-			refused = errors.Join(refused, fmt.Errorf("channel %q would be rejected: %s (--discard drops them)", ch.Name, one.Rejected))
+			rejected = errors.Join(rejected, fmt.Errorf("channel %q would be rejected: %s (--discard drops them)", ch.Name, one.Rejected))
 		}
 		printWarnings(a, one.Name, one.Warnings)
 		would = append(would, one)
@@ -171,10 +171,10 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 			}
 		}
 	})
-	return errors.Join(err, refused)
+	return errors.Join(err, rejected)
 }
 
-// mentionDiscard suggests --discard when a change was refused because it would drop deliveries.
+// mentionDiscard suggests --discard when a change was rejected because it would drop deliveries.
 func mentionDiscard(err error, o client.PutOptions) error {
 	p, ok := client.AsProblem(err)
 	if !ok || p.Status != http.StatusConflict || o.Discard || !strings.Contains(p.Detail, " deliveries") {

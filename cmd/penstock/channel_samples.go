@@ -25,10 +25,10 @@ import (
 
 // sample is one event for "channel test", or the reason why a node could not read it.
 type sample struct {
-	name    string
-	event   event.Event
-	policy  intake.Policy
-	refusal error
+	name      string
+	event     event.Event
+	policy    intake.Policy
+	rejection error
 }
 
 // samples holds the flags that say where the events come from.
@@ -158,7 +158,7 @@ func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, 
 func producerSamples(ch *spec.Channel, h http.Header, body []byte) (all []sample) {
 	events, err := event.ParseHTTP(h, bytes.NewReader(body), event.Limits{}, intake.Defaults(ch, time.Now()), uuid.NewString)
 	if err != nil {
-		return []sample{{refusal: err}}
+		return []sample{{rejection: err}}
 	}
 	for _, e := range events {
 		all = append(all, sample{event: e})

@@ -127,8 +127,8 @@ func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) ([]trialJSO
 
 // ingest gives the event its derived id and key, and returns what a node would do with it.
 func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.ChannelInfo) (fate, reason string, err error) {
-	if s.refusal != nil {
-		return "rejected", s.refusal.Error(), nil
+	if s.rejection != nil {
+		return "rejected", s.rejection.Error(), nil
 	}
 	checked, poison, err := checker.Check(ctx, ch, []event.Event{s.event}, s.policy)
 	if v, ok := errors.AsType[*intake.Violation](err); ok {

@@ -22,35 +22,35 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 // fake answers like a node, and records the requests.
 type fake struct {
 	*httptest.Server
-	requests []string
-	answers  map[string]string // "METHOD /path" to a body; one that starts with a number is a problem of that status
+	requests  []string
+	responses map[string]string // "METHOD /path" to a body; one that starts with a number is a problem of that status
 }
 
 // unreachable refuses connections.
 var unreachable = &httptest.Server{URL: "http://127.0.0.1:1"}
 
-func newFake(t *testing.T, answers map[string]string) *fake {
+func newFake(t *testing.T, responses map[string]string) *fake {
 	t.Helper()
-	f := &fake{answers: answers}
+	f := &fake{responses: responses}
 	f.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		f.requests = append(f.requests, strings.TrimSpace(r.Method+" "+r.URL.String()+" "+string(body)))
-		answer, ok := f.answers[r.Method+" "+r.URL.Path]
+		response, ok := f.responses[r.Method+" "+r.URL.Path]
 		if ok && r.URL.Path == "/v1/dlq" && r.URL.Query().Get("state") == "parked" {
-			answer = `{"dead_letters":[]}`
+			response = `{"dead_letters":[]}`
 		}
 		if !ok {
-			answer = "404 not-found nothing here"
+			response = "404 not-found nothing here"
 		}
 		var status int
 		var kind string
-		if n, _ := fmt.Sscanf(answer, "%d %s", &status, &kind); n == 2 {
+		if n, _ := fmt.Sscanf(response, "%d %s", &status, &kind); n == 2 {
 			w.Header().Set("Content-Type", "application/problem+json")
 			w.WriteHeader(status)
 			fmt.Fprintf(w, `{"type":"urn:penstock:problem:%s","status":%d,"detail":"told so"}`, kind, status)
 			return
 		}
-		_, _ = io.WriteString(w, answer)
+		_, _ = io.WriteString(w, response)
 	}))
 	t.Cleanup(f.Close)
 	return f
@@ -218,7 +218,7 @@ func TestSendReportsItsOutcome(t *testing.T) {
 	require.JSONEq(t, `{"sent":2,"accepted":2,"duplicates":0,"poisoned":0,"retries":0,"unknown":0,"bytes":2,"last_index":7}`, out)
 	require.Empty(t, errs, "no progress where there is no terminal")
 
-	f.answers["POST /v1/channels/c/events"] = "504 unknown-outcome"
+	f.responses["POST /v1/channels/c/events"] = "504 unknown-outcome"
 	code, out, errs = cli(t, f, "1\n2\n", "send", "c", "--retry-for", "10ms", "-o", "json")
 	require.Equal(t, exitUnknown, code)
 	require.Contains(t, errs, "unknown")

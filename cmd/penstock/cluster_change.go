@@ -216,7 +216,7 @@ func (a *app) takeIn(ctx context.Context, c *client.Client, id string) error {
 }
 
 // introduced waits a while for the cluster to discover a node, and reports whether another join is worth
-// trying. It polls the status, because every refused join would add a record to the audit trail.
+// trying. It polls the status, because every rejected join would add a record to the audit trail.
 func introduced(ctx context.Context, c *client.Client, id string) bool {
 	for until := time.Now().Add(5 * time.Second); time.Now().Before(until); {
 		select {
@@ -243,7 +243,7 @@ func (a *app) promote(ctx context.Context, c *client.Client, id string, wait tim
 		}
 		if s, err := c.Cluster(ctx); err == nil {
 			if m := memberOf(s, id); m != nil && m.Suffrage == "voter" {
-				return nil // an earlier request, whose answer was lost
+				return nil // an earlier request, whose response was lost
 			}
 		}
 		if p.Detail != said {
@@ -281,7 +281,7 @@ func (a *app) clusterTransfer() *cobra.Command {
 
 // warnOfFiles names the emitters that may have delivered files to a node. The cluster does not know who owned them.
 func (a *app) warnOfFiles(ctx context.Context, c *client.Client, node string) {
-	channels, _ := c.Channels(ctx) // the removal reports a cluster that does not answer
+	channels, _ := c.Channels(ctx) // the removal reports a cluster that does not respond
 	for _, ch := range channels {
 		for _, emitter := range ch.FilesInDataDir {
 			fmt.Fprintf(a.stderr, "warning: the data directory of %s may hold the only copy of files that %s/%s delivered; copy them before you erase it\n",

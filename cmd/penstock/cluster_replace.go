@@ -11,7 +11,7 @@ import (
 )
 
 // replaceDisk moves a node's vote to its new data directory, and waits until the old voter id is gone. It asks only
-// when the new id is a member, because each refusal leaves an audit record.
+// when the new id is a member, because each rejection leaves an audit record.
 func (a *app) replaceDisk(ctx context.Context, c *client.Client, id, reason string, wait time.Duration) error {
 	start, said := time.Now(), ""
 	var nextRequest time.Time

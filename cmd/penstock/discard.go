@@ -34,7 +34,7 @@ count. Without a terminal it needs --yes. It discards parked events only with --
 			case r.Reason == "" && !r.DryRun:
 				return usageError{errors.New("--reason is required for the audit trail")}
 			case len(ids) > 0:
-				return a.act(cmd.Context(), discardByID, ids, apitype.ActionRequest{Reason: r.Reason})
+				return a.perform(cmd.Context(), discardByID, ids, apitype.ActionRequest{Reason: r.Reason})
 			}
 			return a.connected(func(c *client.Client) error { return a.discardSelected(cmd.Context(), c, r, yes) })
 		},

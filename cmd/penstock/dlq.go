@@ -73,7 +73,7 @@ func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector)
 	})
 }
 
-// scanning repeats a read while the node is still reading the types of the dead letters, for at most patience.
+// scanning retries a read while the node is still reading the types of the dead letters, for at most patience.
 func scanning[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	for deadline := time.Now().Add(patience); ; {
 		out, err := read()
@@ -109,7 +109,7 @@ func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Select
 	return a.present(all, func(p *page) { p.groups(all, s) })
 }
 
-// completeGroups asks until the node has read all types and answers, for at most patience.
+// completeGroups asks until the node has read all types and responses, for at most patience.
 func (a *app) completeGroups(ctx context.Context, c *client.Client, s apitype.Selector) (apitype.Groups, error) {
 	bar := a.progress()
 	defer bar.end()

@@ -19,8 +19,8 @@ const (
 	idsPerRequest = 50
 )
 
-// idAct is a replay or a discard by id.
-type idAct struct {
+// actionByID is a replay or a discard by id.
+type actionByID struct {
 	do   func(*client.Client, context.Context, apitype.ActionRequest) (apitype.ActionResult, error)
 	good []string // the statuses that are no failure
 	// stops are the statuses after which no further request is made. A node keeps the order of a key only within one.
@@ -28,20 +28,20 @@ type idAct struct {
 }
 
 var (
-	replayByID = idAct{
+	replayByID = actionByID{
 		do: (*client.Client).Replay, good: []string{"delivered", "filtered", "resolved", "would_replay", "would_filter"},
 		stops: []string{"failed", "unknown", "in_progress"},
 	}
-	discardByID = idAct{do: (*client.Client).Discard, good: []string{"discarded", "resolved"}}
+	discardByID = actionByID{do: (*client.Client).Discard, good: []string{"discarded", "resolved"}}
 )
 
-// actResults joins the answers to several requests. Intent and RequestID are those of the first.
-type actResults struct {
+// actionResults joins the responses to several requests. Intent and RequestID are those of the first.
+type actionResults struct {
 	apitype.ActionResult
 	MoreIntents []string `json:"more_intents,omitempty"`
 }
 
-func (r *actResults) add(part apitype.ActionResult) {
+func (r *actionResults) add(part apitype.ActionResult) {
 	if r.Counts == nil {
 		r.Intent = part.Intent
 		r.RequestID = part.RequestID
@@ -60,17 +60,17 @@ func (r *actResults) add(part apitype.ActionResult) {
 	}
 }
 
-func (r *actResults) count(statuses ...string) (n int) {
+func (r *actionResults) count(statuses ...string) (n int) {
 	for _, s := range statuses {
 		n += r.Counts[s]
 	}
 	return n
 }
 
-// act fails if any id failed, with exitUnknown if any outcome is unknown.
-func (a *app) act(ctx context.Context, act idAct, ids []string, r apitype.ActionRequest) error {
-	var all actResults
-	failed := a.connected(func(c *client.Client) error { return act.run(ctx, c, ids, r, &all, a.progress()) })
+// perform fails if any id failed, with exitUnknown if any outcome is unknown.
+func (a *app) perform(ctx context.Context, action actionByID, ids []string, r apitype.ActionRequest) error {
+	var all actionResults
+	failed := a.connected(func(c *client.Client) error { return action.run(ctx, c, ids, r, &all, a.progress()) })
 	if len(all.Results) == 0 {
 		return failed
 	}
@@ -87,25 +87,25 @@ func (a *app) act(ctx context.Context, act idAct, ids []string, r apitype.Action
 	case err != nil:
 		return err
 	case all.count("unknown") > 0:
-		return errActUnknown
-	case all.count(act.good...) < len(ids):
+		return errActionUnknown
+	case all.count(action.good...) < len(ids):
 		return errReported
 	}
 	return nil
 }
 
 // run makes the requests one after the other, in the order of the ids.
-func (act idAct) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActionRequest, all *actResults, bar *progress) error {
+func (action actionByID) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActionRequest, all *actionResults, bar *progress) error {
 	defer bar.end()
 	for r.IDs = range slices.Chunk(ids, idsPerRequest) {
-		if !r.DryRun && all.count(act.stops...) > 0 {
+		if !r.DryRun && all.count(action.stops...) > 0 {
 			all.add(notSent(r.IDs))
 			continue
 		}
 		if done := len(all.Results); done > 0 {
 			bar.show(uint64(done), uint64(len(ids)), words.Number(done)+" of "+words.Count(len(ids), "id"))
 		}
-		part, err := act.do(c, ctx, r)
+		part, err := action.do(c, ctx, r)
 		if err != nil {
 			return err
 		}

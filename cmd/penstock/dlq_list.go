@@ -91,7 +91,7 @@ func letterState(d apitype.DeadLetter) string {
 	return d.State
 }
 
-// statusText is an HTTP status; an attempt that got no answer has none.
+// statusText is an HTTP status; an attempt that got no response has none.
 func statusText(status int) string {
 	if status == 0 {
 		return "-"

@@ -159,7 +159,7 @@ func TestReplayOfAChannelEndsWithWhatItLeftOut(t *testing.T) {
 
 func TestReplayOfParkedEventsRetriesTheEmitter(t *testing.T) {
 	parked := strings.Fields("dlq replay --channel orders --emitter crm --state parked")
-	code, out, errs := cli(t, retrying(t, mended), "", parked...)
+	code, out, errs := cli(t, retrying(t, fixed), "", parked...)
 	require.Zero(t, code, errs)
 	require.Contains(t, out, "delivers again")
 	code, _, _ = cli(t, nil, "", append(parked, "--type", "t")...)

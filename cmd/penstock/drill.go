@@ -101,7 +101,7 @@ func printDrill(a *app, report drill.Report) error {
 	case drill.Fail:
 		return errReported
 	case drill.NotProven:
-		return errActUnknown
+		return errActionUnknown
 	}
 	return err
 }

@@ -80,7 +80,7 @@ func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason
 	for moved := time.Now(); loop.Sleep(ctx, retryPoll); {
 		now, err := c.Emitter(ctx, channel, name)
 		if err != nil {
-			continue // the retry is made, so without an answer its result is unknown
+			continue // the retry is made, so without a response its result is unknown
 		}
 		if now.Ledger.Delivered > r.Emitter.Ledger.Delivered {
 			moved = time.Now()
@@ -112,7 +112,7 @@ func (r retried) verdict() error {
 	case retryFails:
 		return errReported
 	case retryUnknown:
-		return errActUnknown
+		return errActionUnknown
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func TestEmitterTestFailsWithTheAnswer(t *testing.T) {
 	code, out, _ := cli(t, f, "", "emitter", "test", "orders/crm")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, out, "bad signature")
-	f.answers[route] = `{"ok":true}`
+	f.responses[route] = `{"ok":true}`
 	code, out, _ = cli(t, f, "", "emitter", "test", "orders/crm")
 	require.Zero(t, code)
 	require.Contains(t, out, "passed")
@@ -54,7 +54,7 @@ func retrying(t *testing.T, after string) *fake {
 	})
 }
 
-const mended = `,"state":"ok","ledger":{"delivered":2400,"pending":0}`
+const fixed = `,"state":"ok","ledger":{"delivered":2400,"pending":0}`
 
 func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
 	shorten(t, &retrySettles, 0)
@@ -62,7 +62,7 @@ func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
 		after, wait, says string
 		code              int
 	}{
-		{mended, "1h", "delivers again\nSince the retry: 2,400 delivered", exitOK},
+		{fixed, "1h", "delivers again\nSince the retry: 2,400 delivered", exitOK},
 		{`,"last_failure":{"at":"2025-01-02T03:05:00Z","error":"503 Service Unavailable"}`, "1h", "has failed again\n503", exitFailed},
 		{"", "1ms", "has no result yet", exitUnknown},
 		{"", "0", "tries again now", exitOK},

@@ -89,7 +89,7 @@ func (a *app) exportOf(ctx context.Context, address string, f client.DeadLetterF
 	return c.Export(ctx, f, w)
 }
 
-// once drops records with a repeated id. Just after an emitter has moved, its records are on two nodes.
+// once drops records with a duplicate id. Just after an emitter has moved, its records are on two nodes.
 type once struct {
 	w    io.Writer
 	seen map[string]bool

@@ -87,8 +87,8 @@ func (a *app) look(ctx context.Context, ready bool) (states []nodeHealth, all bo
 			state.OK = false
 			state.Reason = err.Error()
 			all = false
-			p, answered := client.AsProblem(err)
-			state.Standby = answered && p.Standby != ""
+			p, responded := client.AsProblem(err)
+			state.Standby = responded && p.Standby != ""
 		}
 		states = append(states, state)
 		c.Close()

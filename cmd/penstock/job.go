@@ -87,13 +87,13 @@ const waitUsage = "wait for the job's end; exit with 1 unless it delivered every
 func (a jobCommands) await(ctx context.Context, c *client.Client, id string) (apitype.Job, error) {
 	bar := a.progress()
 	defer bar.end()
-	var answered time.Time
+	var responded time.Time
 	for {
 		switch j, err := c.Job(ctx, id); {
-		case err != nil && time.Since(answered) > time.Minute, err == nil && j.EndedAt != "":
+		case err != nil && time.Since(responded) > time.Minute, err == nil && j.EndedAt != "":
 			return j, err
 		case err == nil:
-			answered = time.Now()
+			responded = time.Now()
 			bar.show(j.Total-j.Pending, j.Total, fmt.Sprintf("%s delivered, %s failed, %s pending; %s",
 				words.Number(j.Delivered), words.Number(j.Failed), words.Number(j.Pending), cmp.Or(j.Detail, j.State)))
 		}

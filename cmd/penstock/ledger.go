@@ -107,7 +107,7 @@ func ledgerTable(w io.Writer, ledgers []apitype.Ledger) {
 	}
 }
 
-// holds checks the sum again instead of relying on the node's answer.
+// holds checks the sum again instead of relying on the node's response.
 func holds(e apitype.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum() }
 
 func (a *app) explainCommand() *cobra.Command {

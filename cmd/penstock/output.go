@@ -100,12 +100,12 @@ func whenText(stamp string) string {
 	return when(t)
 }
 
-// quoted is the start of a destination's answer, or "" if it has none.
-func quoted(answer string) string {
-	if strings.TrimSpace(answer) == "" {
+// quoted is the start of a destination's response, or "" if it has none.
+func quoted(response string) string {
+	if strings.TrimSpace(response) == "" {
 		return ""
 	}
-	return words.Quote(answer, 300)
+	return words.Quote(response, 300)
 }
 
 // failureText names the status once, although the reason of a webhook begins with it.

@@ -88,7 +88,7 @@ No job sends parked events. --state parked retries their emitter instead, as "em
 		if !cmd.Flags().Changed("timeout") {
 			a.timeout = replayTimeout
 		}
-		return a.act(cmd.Context(), replayByID, ids, r)
+		return a.perform(cmd.Context(), replayByID, ids, r)
 	}
 	return c
 }
@@ -192,7 +192,7 @@ func (s *jobStarter) job(ctx context.Context, c *client.Client, req apitype.JobR
 		return replayed{verdict: err}
 	}
 	out := replayed{warnings: j.Warnings}
-	if req.Kind == apitype.JobDelivered { // these warn of repeats, so the operator may want to cancel
+	if req.Kind == apitype.JobDelivered { // these warn of duplicates, so the operator may want to cancel
 		s.warn(j.Warnings)
 		out.warnings = nil
 	}

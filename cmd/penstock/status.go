@@ -36,7 +36,7 @@ With --check=critical, warnings do not count. "cluster status" shows the state o
 			o, err := s.take(cmd.Context(), statusTop)
 			if err != nil && check != "" {
 				a.talk("penstock: %v%s", err, a.hint(err))
-				return errActUnknown
+				return errActionUnknown
 			}
 			if err == nil {
 				err = a.present(o, o.describe)
@@ -55,9 +55,9 @@ With --check=critical, warnings do not count. "cluster status" shows the state o
 // verdict chooses the exit code.
 func (o overview) verdict(check string) error {
 	switch {
-	case !o.answered && check != "":
-		return errActUnknown
-	case !o.answered, check == apitype.Warning && len(o.Findings) > 0, check == o.severity():
+	case !o.responded && check != "":
+		return errActionUnknown
+	case !o.responded, check == apitype.Warning && len(o.Findings) > 0, check == o.severity():
 		return errReported
 	}
 	return nil
@@ -67,7 +67,7 @@ func (o overview) verdict(check string) error {
 type hidden *struct{}
 
 // MarshalJSON puts the status behind the fields of "cluster status", which scripts read from this command too. As
-// there, they come from the first address that answers.
+// there, they come from the first address that responds.
 func (o overview) MarshalJSON() ([]byte, error) {
 	status, err := json.Marshal(struct {
 		Severity string `json:"severity"`

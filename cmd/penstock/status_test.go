@@ -111,12 +111,12 @@ func TestStatusOfANodeWithoutADiagnosisSaysWhatItCannotKnow(t *testing.T) {
 }
 
 func TestAHolderWithItsStandbyIsHealthy(t *testing.T) {
-	holder, standby := statusOf(t, healthyStatus), standbyNamed(t, "b")
-	code, out, errs := cli(t, nil, "", "status", "--check", "--addr", standby.URL+","+holder.URL)
+	subject, standby := statusOf(t, healthyStatus), standbyNamed(t, "b")
+	code, out, errs := cli(t, nil, "", "status", "--check", "--addr", standby.URL+","+subject.URL)
 	require.Zero(t, code, errs)
 	require.Regexp(t, `(?s)^All is well\n.*\na +active +ready.*\nb +standby +ready`, out)
 
-	code, out, _ = cli(t, nil, "", "status", "--check", "--addr", holder.URL+","+unreachable.URL)
+	code, out, _ = cli(t, nil, "", "status", "--check", "--addr", subject.URL+","+unreachable.URL)
 	require.Equal(t, exitFailed, code, "only --addr knows of a standby that is down")
 	require.Contains(t, out, unreachable.URL+" gives no status")
 

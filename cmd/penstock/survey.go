@@ -14,11 +14,11 @@ import (
 	"penstock/internal/words"
 )
 
-// lateAfter is how long a survey waits for the other addresses once one has answered. Tests shorten it.
+// lateAfter is how long a survey waits for the other addresses once one has responded. Tests shorten it.
 var lateAfter = 3 * time.Second
 
-// survey asks every address of --addr at once. A holder does not know its standbys, and a frozen node must not hide
-// the answers of the others.
+// survey asks every address of --addr at once. An active node does not know its standbys, and a frozen node must not hide
+// the responses of the others.
 type survey struct {
 	addresses []string
 	clients   []*client.Client
@@ -69,11 +69,11 @@ type reply struct {
 // overview is the best node's status, with the findings that only the command line can make.
 type overview struct {
 	apitype.Status
-	replies  []reply
-	answered bool // by more than a standby
+	replies   []reply
+	responded bool // by more than a standby
 }
 
-// take fails only if neither a node nor a standby has answered.
+// take fails only if neither a node nor a standby has responded.
 func (s *survey) take(ctx context.Context, top int) (overview, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -95,16 +95,16 @@ func (s *survey) take(ctx context.Context, top int) (overview, error) {
 func (s *survey) ask(ctx context.Context, i, top int) reply {
 	r := reply{Addr: s.addresses[i], State: addressResponds}
 	r.status, r.err = s.clients[i].Status(ctx, top)
-	p, refused := client.AsProblem(r.err)
-	if refused && p.Standby != "" {
+	p, rejected := client.AsProblem(r.err)
+	if rejected && p.Standby != "" {
 		r.State = addressStandby
 		r.Node = p.Standby
 		r.Reason = p.Detail
 		return r
 	}
-	if refused || r.err == nil && s.withCluster {
+	if rejected || r.err == nil && s.withCluster {
 		c, err := s.clients[i].Cluster(ctx)
-		if err == nil && refused {
+		if err == nil && rejected {
 			r.status = statusOfMembers(c, p)
 		}
 		r.cluster, r.err = &c, err
@@ -121,7 +121,7 @@ const (
 	kindNoLeader      = "no-leader"
 	kindNodeSilent    = "node-silent"
 	kindNoDiagnosis   = "no-diagnosis"
-	kindNoHolder      = "no-active-node"
+	kindNoActiveNode  = "no-active-node"
 	kindAddressSilent = "address-silent"
 )
 
@@ -158,30 +158,30 @@ func addFinding(s *apitype.Status, f apitype.Finding) {
 	f.Alerts = []string{}
 	s.Findings = append(s.Findings, f)
 	s.Headline = words.Count(len(s.Findings)+s.MoreFindings, "thing") + " need attention"
-	if first := s.Findings[0]; len(s.Findings) == 1 || first.Kind == kindNoLeader || first.Kind == kindNoHolder {
+	if first := s.Findings[0]; len(s.Findings) == 1 || first.Kind == kindNoLeader || first.Kind == kindNoActiveNode {
 		s.Headline = first.Title
 	}
 }
 
-// blindness ranks replies: the lowest has the best view of the cluster.
-func (r reply) blindness() int {
+// viewRank ranks replies: the lowest has the best view of the cluster.
+func (r reply) viewRank() int {
 	has := func(kind string) bool {
 		return slices.ContainsFunc(r.status.Findings, func(f apitype.Finding) bool { return f.Kind == kind })
 	}
-	_, refused := client.AsProblem(r.err)
-	worstFirst := []bool{r.err != nil && !refused, r.State == addressFailed, r.State == addressStandby, has(kindNoDiagnosis), has(kindNoLeader), true}
+	_, rejected := client.AsProblem(r.err)
+	worstFirst := []bool{r.err != nil && !rejected, r.State == addressFailed, r.State == addressStandby, has(kindNoDiagnosis), has(kindNoLeader), true}
 	return -slices.Index(worstFirst, true)
 }
 
 func overviewOf(replies []reply) (overview, error) {
-	best := slices.MinFunc(replies, func(a, b reply) int { return cmp.Compare(a.blindness(), b.blindness()) })
-	o := overview{Status: best.status, replies: replies, answered: best.State == addressResponds}
+	best := slices.MinFunc(replies, func(a, b reply) int { return cmp.Compare(a.viewRank(), b.viewRank()) })
+	o := overview{Status: best.status, replies: replies, responded: best.State == addressResponds}
 	switch standbys := o.standbys(); {
 	case best.State == addressFailed:
 		return o, best.err
-	case !o.answered:
+	case !o.responded:
 		addFinding(&o.Status, apitype.Finding{
-			Kind: kindNoHolder, Severity: apitype.Critical, Title: "Only a standby responds", Cause: best.Node + " says: " + words.Sentence(best.Reason),
+			Kind: kindNoActiveNode, Severity: apitype.Critical, Title: "Only a standby responds", Cause: best.Node + " says: " + words.Sentence(best.Reason),
 			Consequence: "Without an active node, no events are accepted or delivered.",
 			Remedy:      "Put the active node's address into --addr too. If the active node has failed, a standby takes over within seconds.",
 		})

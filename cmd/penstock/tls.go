@@ -105,13 +105,13 @@ type issued struct {
 }
 
 // issue creates all certificates in memory, so that a bad argument leaves no files behind.
-func (f *issueFlags) issue(ca *certs.Authority, kind certs.Kind, holders []string) (list []issued, err error) {
+func (f *issueFlags) issue(ca *certs.Authority, kind certs.Kind, subjects []string) (list []issued, err error) {
 	if f.days < 1 || f.days > caDays {
 		return nil, usageError{fmt.Errorf("--days %d: want 1 to %d", f.days, caDays)}
 	}
 	taken := []string{certs.CAName, gossipKeyName}
-	for _, holder := range holders {
-		name, hostList, listed := strings.Cut(holder, "=")
+	for _, subject := range subjects {
+		name, hostList, listed := strings.Cut(subject, "=")
 		if slices.Contains(taken, name) {
 			return nil, usageError{fmt.Errorf("name %q: want each name once, and neither ca nor gossip", name)}
 		}
@@ -132,7 +132,7 @@ func (f *issueFlags) issue(ca *certs.Authority, kind certs.Kind, holders []strin
 	return list, nil
 }
 
-// previousHosts returns the hosts of the certificate that is renewed. It fails if the files have another holder.
+// previousHosts returns the hosts of the certificate that is renewed. It fails if the files have another subject.
 func (f *issueFlags) previousHosts(id certs.Identity) ([]string, error) {
 	if !f.dir.Has(id.Name) {
 		return nil, nil

@@ -36,7 +36,7 @@ func tokenFileVerb(c *cobra.Command, do func(file string, text []byte, tokens []
 	return c
 }
 
-// tokensIn fails for a file that a node would refuse.
+// tokensIn fails for a file that a node would reject.
 func tokensIn(text []byte) ([]access.Entry, error) {
 	if _, err := access.ParseTable(text); err != nil {
 		return nil, err

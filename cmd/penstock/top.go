@@ -46,10 +46,10 @@ type top struct {
 	survey *survey
 	live   bool // it redraws a terminal
 	last   overview
-	at     time.Time // of last; zero before the first answer
+	at     time.Time // of last; zero before the first response
 }
 
-// renew keeps the last answer on the screen while no node answers, and says how old it is.
+// renew keeps the last response on the screen while no node responds, and says how old it is.
 func (t *top) renew(ctx context.Context) error {
 	o, err := t.survey.take(ctx, topEmitters)
 	switch {

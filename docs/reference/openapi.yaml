@@ -4262,7 +4262,7 @@ components:
         - ids
       type: object
     ActionResult:
-      description: ActionResult is the answer to a replay or a discard.
+      description: ActionResult is the response to a replay or a discard.
       properties:
         counts:
           additionalProperties:
@@ -4315,7 +4315,7 @@ components:
         - status
       type: object
     Applied:
-      description: Applied is the answer to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec. Spec is redacted, as in Channel.
+      description: Applied is the response to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec. Spec is redacted, as in Channel.
       properties:
         changed:
           type: boolean
@@ -4442,7 +4442,7 @@ components:
         - attempts
       type: object
     Caller:
-      description: Caller says who has sent a request, and what the answering node allows that caller.
+      description: Caller says who has sent a request, and what the responding node allows that caller.
       properties:
         credential:
           description: token | oidc | cert | none
@@ -4538,7 +4538,7 @@ components:
           minimum: 0
           type: integer
         full:
-          description: the used fraction of the channel's share, from 0 to 1
+          description: the used fraction of the channel's quota, from 0 to 1
           format: double
           type: number
         keys:
@@ -4570,7 +4570,7 @@ components:
         - channels
       type: object
     ChannelPreview:
-      description: ChannelPreview is the answer to a dry run of a PUT. Index and Version describe the existing channel, and are 0 for a new one.
+      description: ChannelPreview is the response to a dry run of a PUT. Index and Version describe the existing channel, and are 0 for a new one.
       properties:
         changed:
           type: boolean
@@ -4964,7 +4964,7 @@ components:
             - retrying
           type: string
         status:
-          description: 0 if the last attempt got no answer
+          description: 0 if the last attempt got no response
           format: int64
           minimum: 0
           type: integer
@@ -5122,7 +5122,7 @@ components:
       description: DiscardRequest gives up the selected dead letters of one emitter.
       properties:
         at_most:
-          description: AtMost, unless it is 0, refuses the request if it selects more events.
+          description: AtMost, unless it is 0, rejects the request if it selects more events.
           format: int64
           minimum: 0
           type: integer
@@ -5187,7 +5187,7 @@ components:
           minimum: 0
           type: integer
         remaining:
-          description: Remaining were beyond the size or the time of one request. Repeat it, with Until, until there are none.
+          description: Remaining were beyond the size or the time of one request. Send it again, with Until, until there are none.
           format: int64
           minimum: 0
           type: integer
@@ -5390,7 +5390,7 @@ components:
             $ref: '#/components/schemas/Emitter'
           type: array
         silent:
-          description: the nodes that did not answer
+          description: the nodes that did not respond
           items:
             type: string
           type: array
@@ -5411,10 +5411,10 @@ components:
         ok:
           type: boolean
         response:
-          description: Response is the start of a webhook's answer to a failed request. Only consumers see it.
+          description: Response is the start of a webhook's response to a failed request. Only consumers see it.
           type: string
         status:
-          description: of the webhook's answer
+          description: of the webhook's response
           format: int64
           minimum: 0
           type: integer
@@ -5664,7 +5664,7 @@ components:
         - size
       type: object
     GapDecision:
-      description: GapDecision is the answer to a skip or a retry of a source that has stopped at a gap.
+      description: GapDecision is the response to a skip or a retry of a source that has stopped at a gap.
       properties:
         channel:
           type: string
@@ -5714,10 +5714,10 @@ components:
           minimum: 0
           type: integer
         example:
-          description: Example is the id of the newest dead letter, and Reason is its reason. Response is an answer of the destination to one of the group, or says why one is invalid. Only consumers see it.
+          description: Example is the id of the newest dead letter, and Reason is its reason. Response is a response of the destination to one of the group, or says why one is invalid. Only consumers see it.
           type: string
         fingerprint:
-          description: Fingerprint stands for class, status, reason and the destination's answer, apart from ids and numbers in them. It is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
+          description: Fingerprint stands for class, status, reason and the destination's response, apart from ids and numbers in them. It is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
           type: string
         first:
           description: First and Last are times of failures. LastHour counts the failures in steps of two minutes, oldest first.
@@ -5764,7 +5764,7 @@ components:
       description: Groups has the selected dead letters by cause, the largest group first. Without a state in the selector, it has the parked events too. The counts add up to those of the ledger.
       properties:
         complete:
-          description: Complete is false while the node still reads types or answers. Ask again for them. Unread counts the events whose type is missing for that reason. They are in groups without a type, or left out if the selector has one.
+          description: Complete is false while the node still reads types or responses. Ask again for them. Unread counts the events whose type is missing for that reason. They are in groups without a type, or left out if the selector has one.
           type: boolean
         events:
           format: int64
@@ -5784,7 +5784,7 @@ components:
         - complete
       type: object
     Health:
-      description: Health is the answer of /healthz and /readyz.
+      description: Health is the response of /healthz and /readyz.
       properties:
         node_id:
           type: string
@@ -5799,7 +5799,7 @@ components:
         - status
       type: object
     History:
-      description: 'History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no node that answered has watched it.'
+      description: 'History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no node that responded has watched it.'
       properties:
         from:
           format: date-time
@@ -5809,7 +5809,7 @@ components:
             $ref: '#/components/schemas/Point'
           type: array
         silent:
-          description: Silent names the nodes that did not answer. The times of their emitters are missing.
+          description: Silent names the nodes that did not respond. The times of their emitters are missing.
           items:
             type: string
           type: array
@@ -5892,7 +5892,7 @@ components:
           minimum: 0
           type: integer
         warnings:
-          description: only in the answer to its start
+          description: only in the response to its start
           items:
             type: string
           type: array
@@ -6017,7 +6017,7 @@ components:
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         dry_run:
-          description: the answer is then a JobPreview
+          description: the response is then a JobPreview
           type: boolean
         emitter:
           description: The name of an emitter.
@@ -6220,7 +6220,7 @@ components:
           minimum: 0
           type: integer
         lag:
-          description: entries behind the answering node
+          description: entries behind the responding node
           format: int64
           minimum: 0
           type: integer
@@ -6262,7 +6262,7 @@ components:
         - health
       type: object
     MemberChanged:
-      description: MemberChanged is the answer to a change of the members.
+      description: MemberChanged is the response to a change of the members.
       properties:
         id:
           type: string
@@ -6295,7 +6295,7 @@ components:
         - id
       type: object
     Node:
-      description: Node is one member, as the answering node sees it.
+      description: Node is one member, as the responding node sees it.
       properties:
         id:
           type: string
@@ -6367,7 +6367,7 @@ components:
         - offsets
       type: object
     Outage:
-      description: Outage tells how long an outage of a destination the limits of the answering node cover.
+      description: Outage tells how long an outage of a destination the limits of the responding node cover.
       properties:
         backlogs:
           additionalProperties:
@@ -6417,7 +6417,7 @@ components:
         - was_member
       type: object
     PauseState:
-      description: PauseState is the answer to a pause or resume. Either Emitter or Source is set.
+      description: PauseState is the response to a pause or resume. Either Emitter or Source is set.
       properties:
         channel:
           type: string
@@ -6519,12 +6519,12 @@ components:
           minimum: 0
           type: integer
         retry_after_seconds:
-          description: RetryAfterSeconds repeats the header Retry-After.
+          description: RetryAfterSeconds copies the header Retry-After.
           format: int64
           minimum: 0
           type: integer
         standby:
-          description: Standby is the name of the node that answers, if it is a standby that follows the log in a bucket.
+          description: Standby is the name of the node that responds, if it is a standby that follows the log in a bucket.
           type: string
         status:
           format: int64
@@ -6567,7 +6567,7 @@ components:
         - through
       type: object
     Purged:
-      description: Purged is the answer to the purge of a queue.
+      description: Purged is the response to the purge of a queue.
       properties:
         discarded:
           format: int64
@@ -6679,7 +6679,7 @@ components:
         - resolved_at
       type: object
     Retried:
-      description: Retried is the answer to a retry of an emitter. The attempts start at once, but the answer does not wait for them.
+      description: Retried is the response to a retry of an emitter. The attempts start at once, but the response does not wait for them.
       properties:
         keys:
           description: the order keys, parked or not, whose first event is tried again
@@ -6769,7 +6769,7 @@ components:
         - filter_failures
       type: object
     SendResult:
-      description: SendResult is the answer to an ingest request, whose events are all committed.
+      description: SendResult is the response to an ingest request, whose events are all committed.
       properties:
         accepted:
           format: int64
@@ -6842,7 +6842,7 @@ components:
       pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB|kB|MB|GB|TB)$
       type: string
     SnapshotTaken:
-      description: SnapshotTaken is the answer to a request for a snapshot.
+      description: SnapshotTaken is the response to a request for a snapshot.
       properties:
         status:
           description: always ok
@@ -7407,14 +7407,14 @@ components:
             $ref: '#/components/schemas/Finding'
           type: array
         headline:
-          description: Headline is the answer in one sentence, and Summary adds the state of the nodes and the ledgers.
+          description: Headline is the response in one sentence, and Summary adds the state of the nodes and the ledgers.
           type: string
         more_findings:
           format: int64
           minimum: 0
           type: integer
         node_id:
-          description: of the node that answers
+          description: of the node that responds
           type: string
         nodes:
           items:
@@ -7551,10 +7551,10 @@ components:
           type: string
       type: object
     Transferred:
-      description: Transferred is the answer to a TransferRequest.
+      description: Transferred is the response to a TransferRequest.
       properties:
         leader:
-          description: as the answering node knows it; empty during the election
+          description: as the responding node knows it; empty during the election
           type: string
         status:
           description: always ok

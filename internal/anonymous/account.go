@@ -35,10 +35,10 @@ type Account struct {
 
 	mu struct {
 		sync.Mutex
-		opened  bool          // the connection has had its first turn
-		vouched bool          // the latest request has proved a credential
-		paid    time.Duration // for the current request
-		balance time.Duration // paid, but not spent yet
+		opened        bool          // the connection has had its first turn
+		authenticated bool          // the latest request has proved a credential
+		paid          time.Duration // for the current request
+		balance       time.Duration // paid, but not spent yet
 	}
 }
 
@@ -60,11 +60,11 @@ func (a *Account) Close() {
 func (a *Account) Received(p []byte) error {
 	price := read + time.Duration(len(p))*perByte
 	a.mu.Lock()
-	opened, vouched := a.mu.opened, a.mu.vouched
+	opened, authenticated := a.mu.opened, a.mu.authenticated
 	a.mu.opened = true
 	a.mu.Unlock()
 	switch {
-	case vouched:
+	case authenticated:
 		return nil
 	case opened:
 		return a.spend(price)
@@ -85,13 +85,13 @@ func (a *Account) Received(p []byte) error {
 // delay Raft's heartbeats. So MarkAuthenticated does not give that price back.
 func (a *Account) Begin(pipelined bool) error {
 	a.mu.Lock()
-	vouched := a.mu.vouched
-	a.mu.vouched = false
+	authenticated := a.mu.authenticated
+	a.mu.authenticated = false
 	a.mu.Unlock()
 	switch {
 	case pipelined:
 		defer a.End()
-	case vouched:
+	case authenticated:
 		return nil
 	}
 	return a.spend(request)
@@ -144,9 +144,9 @@ func Spend(ctx context.Context, price time.Duration) error {
 		return nil
 	}
 	a.mu.Lock()
-	vouched := a.mu.vouched
+	authenticated := a.mu.authenticated
 	a.mu.Unlock()
-	if vouched {
+	if authenticated {
 		return nil
 	}
 	return a.spend(price)
@@ -171,7 +171,7 @@ func MarkAuthenticated(ctx context.Context) {
 		a.budget.book(-a.mu.paid)
 		a.budget.proven.addresses.Add(a.address, struct{}{})
 	}
-	a.mu.vouched = true
+	a.mu.authenticated = true
 	a.mu.paid = 0
 	a.mu.balance = 0
 }

@@ -2,9 +2,10 @@
 //
 // A node must do some work before it knows its caller: a handshake, a header, and for a webhook the body. So each
 // connection pays for such work from one Budget, at fixed prices. The connection gets the payment back when its request
-// proves a credential. Honest callers therefore never use the budget up. While strangers do, addresses take turns.
+// proves a credential. Honest callers therefore never use the budget up. While unauthenticated callers do, addresses take
+// turns.
 //
-// The package refuses nothing by itself. It only delays, for at most maxWait at a time.
+// The package rejects nothing by itself. It only delays, for at most maxWait at a time.
 package anonymous
 
 import (
@@ -22,13 +23,13 @@ import (
 )
 
 const (
-	share    = 8                      // strangers get 1/share of the cores
-	burst    = 500 * time.Millisecond // the budget saves up its income for this long
-	maxWait  = 5 * time.Second        // for one turn
-	maxKnown = 4096                   // addresses that a queue remembers
+	coreDivisor = 8                      // unauthenticated callers get 1/coreDivisor of the cores
+	burst       = 500 * time.Millisecond // the budget saves up its income for this long
+	maxWait     = 5 * time.Second        // for one turn
+	maxKnown    = 4096                   // addresses that a queue remembers
 )
 
-// Budget is the CPU time for all strangers of one port. It is safe for concurrent use.
+// Budget is the CPU time for all unauthenticated callers of one port. It is safe for concurrent use.
 type Budget struct {
 	cores time.Duration
 	// An address waits in the first queue that has it. The queues take turns, so a flood from thousands of new addresses
@@ -41,7 +42,8 @@ type Budget struct {
 	mu sync.Mutex
 	// paidUntil is when the income will have covered all payments. It is in the past while the budget has savings.
 	paidUntil time.Time
-	// streak is the sum of the payments since giveWay last yielded. Refunds do not lower it, because a stranger can time them.
+	// streak is the sum of the payments since giveWay last yielded. Refunds do not lower it, because an unauthenticated
+	// caller can time them.
 	streak time.Duration
 }
 
@@ -65,7 +67,7 @@ func NewBudget(n int) *Budget {
 func (b *Budget) Waited() time.Duration { return time.Duration(b.waited.Load()) }
 
 // take waits for the turn of an address, and then until the budget has cost. New connections take turns apart from
-// the old ones of their address, because a proxy gives strangers and honest callers the same address.
+// the old ones of their address, because a proxy gives unauthenticated callers and honest callers the same address.
 func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time.Duration) error {
 	turns, owner := b.queueOf(address), address
 	if isNew {
@@ -90,10 +92,10 @@ func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time
 }
 
 // giveWay lets the node's other goroutines run, once for each maxTurn of payments. The caller holds its turn, so
-// the strangers behind it stay parked.
+// the unauthenticated callers behind it stay parked.
 //
-// Prices alone do not protect Raft's heartbeats. No stranger sleeps while the budget has savings, and a slow or shared
-// machine may never use the savings up. Hundreds of connections would then be ready to run, each for 10 ms.
+// Prices alone do not protect Raft's heartbeats. No unauthenticated caller sleeps while the budget has savings, and a
+// slow or shared machine may never use the savings up. Hundreds of connections would then be ready to run, each for 10 ms.
 func (b *Budget) giveWay(cost time.Duration) {
 	b.mu.Lock()
 	b.streak += cost
@@ -124,6 +126,6 @@ func (b *Budget) book(cost time.Duration) time.Duration {
 	if full := now.Add(-burst); b.paidUntil.Before(full) {
 		b.paidUntil = full
 	}
-	b.paidUntil = b.paidUntil.Add(cost * share / b.cores)
+	b.paidUntil = b.paidUntil.Add(cost * coreDivisor / b.cores)
 	return b.paidUntil.Sub(now)
 }

@@ -1,23 +1,23 @@
 // Package fairshare has the rule by which channels or callers share a resource of fixed size
 // (docs/reference/limits.md#shared-resources).
 //
-// The last part of the resource is a reserve. While the reserve is untouched, every holder may take what it asks for.
-// In the reserve's first half, a holder may hold as much as stays free. In its second half, it may hold an eighth of that.
-// So the largest holder is refused first, and each further greedy holder takes at most a ninth of the rest.
+// The last part of the resource is a reserve. While the reserve is untouched, every owner may take what it asks for.
+// In the reserve's first half, an owner may hold as much as stays free. In its second half, it may hold an eighth of that.
+// So the largest owner is rejected first, and each further greedy owner takes at most a ninth of the rest.
 //
-// The package keeps no state. The owner of a resource counts who holds what.
+// The package keeps no state. The user of this package counts who holds what.
 package fairshare
 
-// Use is the state of a resource as one holder sees it. All amounts have the resource's own unit.
+// Use is the state of a resource as one owner sees it. All amounts have the resource's own unit.
 type Use struct {
 	Limit int64
-	Used  int64 // by all holders
-	Own   int64 // the holder's part of Used
+	Used  int64 // by all owners
+	Own   int64 // the owner's part of Used
 	// Reserve is the free amount below which the resource is short. 0 means an eighth of Limit.
 	Reserve int64
 }
 
-// Fits reports whether the holder may take more. The first taker of an empty resource may take all of it, because
+// Fits reports whether the owner may take more. The first taker of an empty resource may take all of it, because
 // waiting would not help.
 func (u Use) Fits(more int64) bool {
 	free := u.Limit - u.Used - more

@@ -9,8 +9,8 @@ import (
 const limit = 1 << 16
 
 // grab lets the holders take one unit each in turn, until all are refused.
-func grab(used int64, holders int) (own []int64, total int64) {
-	own = make([]int64, holders)
+func grab(used int64, owners int) (own []int64, total int64) {
+	own = make([]int64, owners)
 	for took := true; took; {
 		took = false
 		for i := range own {

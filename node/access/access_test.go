@@ -90,7 +90,7 @@ func TestOnlyAKnownTokenAuthenticates(t *testing.T) {
 }
 
 func TestRolesGrantTheRightsOfTheirRoutes(t *testing.T) {
-	view, acts := NeedAny(Viewer), NeedAny(Operator)
+	view, actions := NeedAny(Viewer), NeedAny(Operator)
 	export := Need{Any: []Role{Operator}, Also: []Role{Consumer}}
 	for _, c := range []struct {
 		rules   []string
@@ -112,11 +112,11 @@ func TestRolesGrantTheRightsOfTheirRoutes(t *testing.T) {
 		{[]string{"viewer"}, NeedAny(Consumer), "orders", false},
 		{[]string{"operator"}, view, "", true},
 		{[]string{"admin"}, view, "", true},
-		{[]string{"admin"}, acts, "", false},
+		{[]string{"admin"}, actions, "", false},
 		{[]string{"operator"}, NeedAny(Admin), "", false},
 		{[]string{"operator", "!viewer"}, view, "", false},
-		{[]string{"operator", "!viewer"}, acts, "", true},
-		{[]string{"operator", "viewer", "!operator"}, acts, "", false},
+		{[]string{"operator", "!viewer"}, actions, "", true},
+		{[]string{"operator", "viewer", "!operator"}, actions, "", false},
 		{[]string{"operator"}, export, "orders", false},
 		{[]string{"operator", "consumer:orders"}, export, "orders", true},
 		{[]string{"operator", "consumer:orders"}, export, "", false},
@@ -198,7 +198,7 @@ func TestWithoutTokensCrossSiteRequestsAreRefused(t *testing.T) {
 	require.NoError(t, err)
 	for _, c := range []struct {
 		name, from, host, origin, site string
-		refused                        bool
+		rejected                       bool
 	}{
 		{"the command line", "127.0.0.1:9", "127.0.0.1:7070", "", "", false},
 		{"by name", "[::1]:9", "LocalHost.:7070", "", "", false},
@@ -223,7 +223,7 @@ func TestWithoutTokensCrossSiteRequestsAreRefused(t *testing.T) {
 			}
 		}
 		_, err := g.Identify(r)
-		if c.refused {
+		if c.rejected {
 			require.ErrorIs(t, err, ErrForbidden, c.name)
 		} else {
 			require.NoError(t, err, c.name)

@@ -55,7 +55,7 @@ func (g *Authorizer) readSecrets(t *Table) error {
 	return nil
 }
 
-// IdentifyKey authenticates the holder of an access key. verify must check the request's signature, and is called only
+// IdentifyKey authenticates the owner of an access key. verify must check the request's signature, and is called only
 // if the id is known. The error is that of verify, or ErrUnknown. The actor is then anonymous.
 func (g *Authorizer) IdentifyKey(r *http.Request, id string, verify func(secret string) error) (Actor, error) {
 	table := g.table.Load()

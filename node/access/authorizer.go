@@ -49,10 +49,10 @@ type Authorizer struct {
 	required atomic.Bool           // never goes back to false
 	table    atomic.Pointer[Table] // the last valid token file; empty without one
 
-	mu      sync.Mutex // serializes reloads and guards the fields below
-	source  string
-	stamp   fileStamp
-	refused fileStamp // the invalid version that Refresh has already reported
+	mu       sync.Mutex // serializes reloads and guards the fields below
+	source   string
+	stamp    fileStamp
+	rejected fileStamp // the invalid version that Refresh has already reported
 }
 
 // Open reads the token file and the issuer's CA. It does not contact the issuer: Run does.

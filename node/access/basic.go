@@ -15,7 +15,7 @@ func (g *Authorizer) IdentifyBasic(r *http.Request) (Actor, error) {
 }
 
 // asBearer returns r, or a copy whose only header has the password of r as a bearer token. A browser remembers a
-// password and lends it to every page, so asBearer refuses one that comes from the page of another site.
+// password and lends it to every page, so asBearer rejects one that comes from the page of another site.
 func (g *Authorizer) asBearer(r *http.Request) (*http.Request, error) {
 	_, password, ok := r.BasicAuth()
 	if !ok || len(r.Header.Values("Authorization")) > 1 || !g.Enabled() {

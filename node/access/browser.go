@@ -11,7 +11,7 @@ import (
 
 var errSite = fmt.Errorf("%w: requests from pages of other sites need a token", ErrForbidden)
 
-// fromThisSite refuses a request that a browser sends for a page of another site. It protects the
+// fromThisSite rejects a request that a browser sends for a page of another site. It protects the
 // credentials that a browser lends to every page: its network address, its client certificate, and a password.
 // For local callers it also checks Host, because DNS rebinding can point a page's own name at this node.
 func (g *Authorizer) fromThisSite(r *http.Request, local bool) error {

@@ -34,7 +34,7 @@ func (g *Authorizer) byCertificate(r *http.Request) (Actor, error) {
 	})
 }
 
-// fieldsOf extracts certificateFields. It refuses the certificates of nodes and of other clusters, which the
+// fieldsOf extracts certificateFields. It rejects the certificates of nodes and of other clusters, which the
 // same CA may have signed, whatever other fields they have.
 func fieldsOf(cert *x509.Certificate, cluster string) (claims, error) {
 	fields := claims{

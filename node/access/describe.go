@@ -15,15 +15,15 @@ func (g *Authorizer) Describe(a Actor) apitype.Caller {
 		out.ExpiresAt = a.expires.UTC().Format(time.RFC3339)
 	}
 	for _, role := range Roles {
-		held := apitype.GrantedRole{Role: string(role)}
+		granted := apitype.GrantedRole{Role: string(role)}
 		switch {
 		case role.perChannel() && out.OpenNode:
-			held.Channels = []string{"*"}
+			granted.Channels = []string{"*"}
 		case role.perChannel() && a.Known():
-			held.Channels, held.Except = a.rights.channels(role)
+			granted.Channels, granted.Except = a.rights.channels(role)
 		}
-		if len(held.Channels) > 0 || !role.perChannel() && g.Allow(a, NeedAny(role), "") == nil {
-			out.Roles = append(out.Roles, held)
+		if len(granted.Channels) > 0 || !role.perChannel() && g.Allow(a, NeedAny(role), "") == nil {
+			out.Roles = append(out.Roles, granted)
 		}
 	}
 	return out

@@ -72,7 +72,7 @@ func (q *grant) equal(o *grant) bool {
 		maps.EqualFunc(q.Claims, o.Claims, slices.Equal)
 }
 
-// Admit decodes a grant and repeats the check of its route against this node's token file. The caller must
+// Admit decodes a grant and runs the check of its route again against this node's token file. The caller must
 // still check that the actor's roles fit the request itself. The error wraps ErrUnknown or ErrForbidden.
 func (g *Authorizer) Admit(encoded []byte) (a Actor, channel string, err error) {
 	if !g.Enabled() {

@@ -27,8 +27,8 @@ func (g *Authorizer) Identify(r *http.Request) (Actor, error) {
 }
 
 // Recognize is Identify for uses that must be cheap and need no role. It never waits, and treats an OIDC token
-// that this node has not verified yet as anonymous. It takes Basic auth too, so that a flood of strangers does not
-// crowd out such a producer. It must never decide a role.
+// that this node has not verified yet as anonymous. It takes Basic auth too, so that a flood of unauthenticated callers
+// does not crowd out such a producer. It must never decide a role.
 func (g *Authorizer) Recognize(r *http.Request) Actor {
 	withToken, err := g.asBearer(r)
 	if err != nil {

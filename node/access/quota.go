@@ -32,7 +32,7 @@ func lowerRate[T ~int64](a, b T) T {
 	return min(a, b)
 }
 
-// OverQuota describes a request that was refused because of a quota.
+// OverQuota describes a request that was rejected because of a quota.
 type OverQuota struct {
 	Reason     string
 	RetryAfter time.Duration
@@ -76,7 +76,7 @@ func (g *Authorizer) Charge(a Actor, events, bytes int64) *OverQuota {
 	return nil
 }
 
-// Owe counts traffic that cannot be refused any more.
+// Owe counts traffic that cannot be rejected any more.
 func (g *Authorizer) Owe(a Actor, events, bytes int64) {
 	if a.rights == nil || a.rights.quota == (Quota{}) {
 		return
@@ -87,7 +87,7 @@ func (g *Authorizer) Owe(a Actor, events, bytes int64) {
 	u.add(time.Now(), a.rights.quota, events, bytes)
 }
 
-// ChargeOnCredit is Charge for events that are refused only once the debt in events exceeds the credit.
+// ChargeOnCredit is Charge for events that are rejected only once the debt in events exceeds the credit.
 func (g *Authorizer) ChargeOnCredit(a Actor, events int64, credit time.Duration) *OverQuota {
 	if a.rights == nil || a.rights.quota.Events == 0 {
 		return nil

@@ -45,7 +45,7 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 	}
 	g.source = source
 	g.stamp = stamp
-	g.refused = stamp
+	g.rejected = stamp
 	before := g.table.Swap(next)
 	g.required.Store(Required(source, g.cfg.OIDC.Issuer))
 	return difference(before, next), nil
@@ -54,20 +54,20 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 // Refresh calls Load if the file has changed. It reports each invalid version of the file only once.
 func (g *Authorizer) Refresh() (changes []string, err error) {
 	g.mu.Lock()
-	source, stamp, refused := g.source, g.stamp, g.refused
+	source, stamp, rejected := g.source, g.stamp, g.rejected
 	g.mu.Unlock()
 	now := stampOf(source)
-	if !strings.HasPrefix(source, "${file:") || now == stamp || now == refused && now != (fileStamp{}) {
+	if !strings.HasPrefix(source, "${file:") || now == stamp || now == rejected && now != (fileStamp{}) {
 		return nil, nil
 	}
 	changes, err = g.Load(source)
 	if err != nil {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.refused == now {
+		if g.rejected == now {
 			return nil, nil
 		}
-		g.refused = now
+		g.rejected = now
 	}
 	return changes, err
 }

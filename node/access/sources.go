@@ -52,17 +52,17 @@ func (s Sources) Check(offset *event.Offset, events []event.Event) error {
 		return nil
 	}
 	if offset != nil && !s.Contains(offset.Source) {
-		return s.refusal("the offset", offset.Source)
+		return s.rejection("the offset", offset.Source)
 	}
 	for i := range events {
 		if !s.Contains(events[i].Source) {
-			return s.refusal(fmt.Sprintf("event %d", i), events[i].Source)
+			return s.rejection(fmt.Sprintf("event %d", i), events[i].Source)
 		}
 	}
 	return nil
 }
 
-func (s Sources) refusal(subject, source string) error {
+func (s Sources) rejection(subject, source string) error {
 	return fmt.Errorf("%w: %s has the source %.128q, but this producer may only use %q",
 		ErrForbidden, subject, source, s.patterns)
 }

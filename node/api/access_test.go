@@ -26,40 +26,40 @@ import (
 
 // trail is an Auditor that remembers.
 type trail struct {
-	mu   sync.Mutex
-	acts []string
-	fail error
+	mu      sync.Mutex
+	actions []string
+	fail    error
 }
 
 func (tr *trail) add(format string, args ...any) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	tr.acts = append(tr.acts, fmt.Sprintf(format, args...))
+	tr.actions = append(tr.actions, fmt.Sprintf(format, args...))
 }
 
 func (tr *trail) take() []string {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	out := tr.acts
-	tr.acts = nil
+	out := tr.actions
+	tr.actions = nil
 	return out
 }
 
-func (tr *trail) Do(_ context.Context, act audit.Action, do func([16]byte) (string, string)) error {
+func (tr *trail) Do(_ context.Context, action audit.Action, do func([16]byte) (string, string)) error {
 	if tr.fail != nil {
 		return tr.fail
 	}
 	outcome, detail := do([16]byte{1})
 	kind, _, _ := strings.Cut(detail, ":")
-	tr.add("%s %s %v %s %s", act.Actor, act.Name, act.Targets, outcome, kind)
-	if act.Reason != "" {
-		tr.add("%s, %s", act.Reason, detail)
+	tr.add("%s %s %v %s %s", action.Actor, action.Name, action.Targets, outcome, kind)
+	if action.Reason != "" {
+		tr.add("%s, %s", action.Reason, detail)
 	}
 	return nil
 }
 
-func (tr *trail) Reject(_ context.Context, act audit.Action, why string) {
-	tr.add("%s %s %v %s", act.Actor, act.Name, act.Targets, why)
+func (tr *trail) Reject(_ context.Context, action audit.Action, why string) {
+	tr.add("%s %s %v %s", action.Actor, action.Name, action.Targets, why)
 }
 
 // bearers has one token for each role, and one without rights on the channel orders.
@@ -155,7 +155,7 @@ var mayDo = map[string]string{
 	"GET /readyz":                                             "everybody",
 }
 
-func (s *surface) ask(pattern, token string) answer {
+func (s *surface) ask(pattern, token string) response {
 	s.t.Helper()
 	method, path, _ := strings.Cut(pattern, " ")
 	path = strings.NewReplacer("{channel}", "orders", "{source}", "s", "{partition}", "p", "{id...}", "x", "{id}", "x", "{emitter}", "e").Replace(path)
@@ -262,8 +262,8 @@ func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
 		}
 	}
 	require.Empty(t, s.Actions())
-	for _, act := range tr.take() {
-		require.True(t, strings.HasSuffix(act, "forbidden"), act)
+	for _, action := range tr.take() {
+		require.True(t, strings.HasSuffix(action, "forbidden"), action)
 	}
 	for _, from := range []string{"127.0.0.1:99", "[::1]:99", "[::ffff:127.0.0.1]:99"} {
 		s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none"}`, "RemoteAddr: "+from).ok(nil)
@@ -291,7 +291,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	require.Empty(t, tr.take(), "nothing changed")
 	s.call("DELETE", "/v1/channels/orders", "", as("admin")).ok(nil)
 	tr.take()
-	acts := s.Actions()
+	actions := s.Actions()
 
 	// Only an authenticated caller's refusal leaves a record.
 	s.call("DELETE", "/v1/cluster/members/n3", "", as("viewer")).problem(403, "forbidden")
@@ -304,7 +304,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	tr.fail = &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonNoLeader}
 	s.call("PUT", "/v1/channels/bills", `{"semantics":"at-least-once","order":"none"}`, as("admin")).problem(503, "no-leader")
 	require.Empty(t, s.Machine.Channels())
-	require.Equal(t, acts, s.Actions())
+	require.Equal(t, actions, s.Actions())
 }
 
 // The executing node may refuse a request that the receiving node allowed.
@@ -420,7 +420,7 @@ func TestWaitingTailEndsWhenItsTokenIsNoLongerValid(t *testing.T) {
 		s.Put(orders())
 		s.Send("orders", "a")
 		applied, _ := s.Machine.Applied()
-		got := make(chan answer, 1)
+		got := make(chan response, 1)
 		go func() {
 			got <- s.call("GET", fmt.Sprintf("/v1/channels/orders/events?from=%d&wait=50s", applied+1), "", "Authorization: Bearer "+tokens["consumer"])
 		}()

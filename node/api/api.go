@@ -1,11 +1,11 @@
-// Package api serves all HTTP routes of a node. Routes, answers and problem types are public and only ever grow
+// Package api serves all HTTP routes of a node. Routes, responses and problem types are public and only ever grow
 // (docs/reference/api.md).
 //
 // A request enters at ServeHTTP (routes.go), passes the checks that its row of the route table declares
 // (guard.go), and reaches a handler. Handlers are grouped by subject into small types such as ingestAPI, which
 // share a backend.
 //
-// The package limits running requests and answers each one within its deadline, even if the body trickles in. It
+// The package limits running requests and responds to each one within its deadline, even if the body trickles in. It
 // reports every write as committed, certainly not committed, or unknown (P7). It makes no decisions about
 // replication, and no goroutine outlives its request.
 package api
@@ -67,10 +67,10 @@ type Cluster interface {
 	ChangeIsNoop(ctx context.Context, change, id string) (bool, error)
 }
 
-// Auditor records operators' acts. See audit.Trail.
+// Auditor records operators' actions. See audit.Trail.
 type Auditor interface {
-	Do(ctx context.Context, act audit.Action, do func(intent [16]byte) (result, detail string)) error
-	Reject(ctx context.Context, act audit.Action, why string)
+	Do(ctx context.Context, action audit.Action, do func(intent [16]byte) (result, detail string)) error
+	Reject(ctx context.Context, action audit.Action, why string)
 }
 
 // LogStats describes the extent of the log and its disk usage.
@@ -114,7 +114,7 @@ type Deps struct {
 	Volume      *dlq.Volume
 	Jobs        *job.Service
 	Scan        time.Duration // the interval of scheduled replays
-	// CheckStorage refuses a valid spec that does not suit wal.storage.
+	// CheckStorage rejects a valid spec that does not suit wal.storage.
 	CheckStorage func(*spec.Channel) error
 	// InDataDir reports whether an emitter writes its files into the data directory.
 	InDataDir func(spec.Emitter) bool
@@ -126,13 +126,13 @@ type Deps struct {
 	Logger      *slog.Logger
 }
 
-// API answers requests. It is safe for concurrent use.
+// API responds to requests. It is safe for concurrent use.
 type API struct {
 	*backend
-	pages   *semaphore.Fair // pages of events in memory
-	answers *rate.Limiter   // limits log lines about failed requests
-	mux     *http.ServeMux
-	longest time.Duration // the value of Longest at startup
+	pages     *semaphore.Fair // pages of events in memory
+	responses *rate.Limiter   // limits log lines about failed requests
+	mux       *http.ServeMux
+	longest   time.Duration // the value of Longest at startup
 }
 
 // SetTimeout changes the deadline of later requests while the API is serving.
@@ -146,8 +146,8 @@ func (a *API) Longest() time.Duration { return a.timeout() + maxTailWait + maxTa
 // ?timeout=.
 func New(timeout time.Duration, deps Deps) *API {
 	a := &API{
-		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores, deps.Machine)},
-		answers: rate.NewLimiter(5, 20), pages: newPageSlots(),
+		backend:   &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores, deps.Machine)},
+		responses: rate.NewLimiter(5, 20), pages: newPageSlots(),
 	}
 	a.SetTimeout(timeout)
 	a.longest = a.Longest()

@@ -40,14 +40,14 @@ func TestAnOperatorCannotFloodOutAnAct(t *testing.T) {
 
 		for _, c := range []struct {
 			action  string
-			share   int
-			request func(int) answer
+			quota   int
+			request func(int) response
 		}{
-			{"emitter.pause", 7000, func(i int) answer { return s.call("POST", "/v1/emitters/c/e/"+[]string{"resume", "pause"}[i%2], "") }},
-			{"cluster.join", 875, func(int) answer { return s.call("POST", "/v1/cluster/members", `{"id":"n3"}`) }},
+			{"emitter.pause", 7000, func(i int) response { return s.call("POST", "/v1/emitters/c/e/"+[]string{"resume", "pause"}[i%2], "") }},
+			{"cluster.join", 875, func(int) response { return s.call("POST", "/v1/cluster/members", `{"id":"n3"}`) }},
 		} {
 			// To save time, most of the flood is committed directly.
-			for range c.share - 10 {
+			for range c.quota - 10 {
 				id := [16]byte(uuid.New())
 				s.Commit(command.AuditIntent{ID: id, Actor: "anonymous@127.0.0.1", Action: c.action},
 					command.AuditOutcome{ID: id, Result: fsm.AuditSuccess})

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// maxReason limits the reason of an act, in bytes. maxActReason leaves room for a prefix such as "forced: ".
-	maxReason    = 1024
-	maxActReason = 1000
-	maxTarget    = 256
-	maxAuditPage = 1000
+	// maxReason limits the reason of an action, in bytes. maxActionReason leaves space for a prefix such as "forced: ".
+	maxReason       = 1024
+	maxActionReason = 1000
+	maxTarget       = 256
+	maxAuditPage    = 1000
 )
 
-func actOf(r *http.Request, action, reason string, targets ...string) audit.Action {
+func actionOf(r *http.Request, action, reason string, targets ...string) audit.Action {
 	return audit.Action{Actor: actorOf(r), Name: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
 }
 
@@ -43,25 +43,25 @@ func checkReason(reason string, limit int) *problem {
 	return nil
 }
 
-// audited runs do between the act's intent and its outcome (P9). detail is recorded if do succeeds.
+// audited runs do between the action's intent and its outcome (P9). detail is recorded if do succeeds.
 //
-// An act that changes nothing must write nothing, so callers check that first with a linearizable read.
-// If a concurrent change lands after that read, the act counts as having come first.
-func (a *backend) audited(ctx context.Context, act audit.Action, detail string, do func() *problem) (prob *problem) {
-	if err := act.CheckChanges(); err != nil {
-		return a.reject(ctx, act, badSpec(err.Error()))
+// An action that changes nothing must write nothing, so callers check that first with a linearizable read.
+// If a concurrent change lands after that read, the action counts as having come first.
+func (a *backend) audited(ctx context.Context, action audit.Action, detail string, do func() *problem) (prob *problem) {
+	if err := action.CheckChanges(); err != nil {
+		return a.reject(ctx, action, badSpec(err.Error()))
 	}
-	err := a.deps.Audit.Do(ctx, act, func([16]byte) (string, string) {
+	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		prob = do()
 		return outcomeOf(prob, detail)
 	})
 	if err != nil {
-		return a.actProblem(err)
+		return a.actionProblem(err)
 	}
 	return prob
 }
 
-// outcomeOf returns the audit result and detail of an act. success is the detail if prob is nil.
+// outcomeOf returns the audit result and detail of an action. success is the detail if prob is nil.
 func outcomeOf(prob *problem, success string) (result, detail string) {
 	if prob == nil {
 		return fsm.AuditSuccess, success
@@ -73,14 +73,14 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 	return fsm.AuditFailure, why
 }
 
-// reject records that the act was refused with prob, and returns prob.
-func (a *backend) reject(ctx context.Context, act audit.Action, prob *problem) *problem {
-	a.deps.Audit.Reject(ctx, act, prob.Detail)
+// reject records that the action was rejected with prob, and returns prob.
+func (a *backend) reject(ctx context.Context, action audit.Action, prob *problem) *problem {
+	a.deps.Audit.Reject(ctx, action, prob.Detail)
 	return prob
 }
 
-// actProblem is proposeProblem for an operator's act, which is not always safe to repeat.
-func (a *backend) actProblem(err error) *problem {
+// actionProblem is proposeProblem for an operator's action, which is not always safe to retry.
+func (a *backend) actionProblem(err error) *problem {
 	prob := a.proposeProblem(err)
 	if prob.Committed == "unknown" {
 		prob.Detail = "check the audit trail before you retry the request: " + err.Error()

@@ -135,7 +135,7 @@ func readIndexProblem(err error) *problem {
 func commit[R command.Result[R]](ctx context.Context, a *backend, c command.Command) (R, *problem) {
 	result, err := command.Commit[R](ctx, a.deps.Cluster, c)
 	if err != nil {
-		return result, a.actProblem(err)
+		return result, a.actionProblem(err)
 	}
 	return result, nil
 }

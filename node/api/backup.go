@@ -23,8 +23,8 @@ var errStopping = errors.New("the node is stopping")
 // backup streams a backup. Its audit record is complete before the first byte is sent, because even a partial
 // backup reveals data, and because a stream may outlast an open intent.
 func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
-	act := actOf(r, "cluster.backup", r.URL.Query().Get("reason"), a.deps.NodeID)
-	prob := checkReason(act.Reason, maxReason)
+	action := actionOf(r, "cluster.backup", r.URL.Query().Get("reason"), a.deps.NodeID)
+	prob := checkReason(action.Reason, maxReason)
 	if prob != nil {
 		prob.write(w)
 		return
@@ -36,7 +36,7 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 		auditCtx, cancel := a.requestContext(r)
 		defer cancel()
 		detail := fmt.Sprintf("download started: index %d, state hash %s", h.Index, h.StateHash)
-		if prob = a.audited(auditCtx, act, detail, func() *problem { return nil }); prob != nil {
+		if prob = a.audited(auditCtx, action, detail, func() *problem { return nil }); prob != nil {
 			return errors.New(prob.Detail)
 		}
 		started = true

@@ -36,7 +36,7 @@ func (a *backend) whoami(r *http.Request) (apitype.Caller, *problem) {
 // allowed checks the route's requirement against the current token file and time.
 func (c *caller) allowed() error { return c.auth.Allow(c.Actor, c.need, c.channel) }
 
-// stillAllowed repeats the check after a wait, during which the credential may have been revoked or have expired.
+// stillAllowed checks again after a wait, during which the credential may have been revoked or have expired.
 func stillAllowed(ctx context.Context) error { return callerOf(ctx).allowed() }
 
 // authorize identifies the caller and checks the route's requirement. The returned context holds the caller, also
@@ -73,9 +73,9 @@ func (r route) channelOf(q *http.Request) string {
 	return ""
 }
 
-// refuse answers a request that authorize refused. Only known callers leave an audit record, because anyone
+// reject responds to a request that authorize rejected. Only known callers leave an audit record, because anyone
 // else could flood the trail.
-func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor access.Actor, err error) {
+func (a *API) reject(w http.ResponseWriter, q *http.Request, r route, actor access.Actor, err error) {
 	closeUnread(w, q)
 	id := q.Header.Get(requestHeader)
 	a.deps.Logger.Debug("request rejected", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)

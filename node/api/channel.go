@@ -58,14 +58,14 @@ func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 	return out, nil
 }
 
-type putAnswer = either[apitype.Applied, apitype.ChannelPreview]
+type putResponse = either[apitype.Applied, apitype.ChannelPreview]
 
-func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none putAnswer, _ *problem) {
+func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none putResponse, _ *problem) {
 	text, prob := in.bytes()
 	if prob != nil {
 		return none, prob
 	}
-	act, prob := channelAct(r, audit.ChannelPut)
+	action, prob := channelAction(r, audit.ChannelPut)
 	if prob != nil {
 		return none, prob
 	}
@@ -79,21 +79,21 @@ func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none put
 		err = a.deps.CheckStorage(&edit)
 	}
 	if err != nil {
-		return none, a.refuseSpec(ctx, r, act, badSpec(err.Error()))
+		return none, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
-	return a.applySpec(ctx, r, act, &edit)
+	return a.applySpec(ctx, r, action, &edit)
 }
 
-// refuseSpec records the refusal of a spec, unless the request is a dry run.
-func (a channelAPI) refuseSpec(ctx context.Context, r *http.Request, act audit.Action, prob *problem) *problem {
+// rejectSpec records the rejection of a spec, unless the request is a dry run.
+func (a channelAPI) rejectSpec(ctx context.Context, r *http.Request, action audit.Action, prob *problem) *problem {
 	if isOn(r, "dry_run") {
 		return prob
 	}
-	return a.reject(ctx, act, prob)
+	return a.reject(ctx, action, prob)
 }
 
 // applySpec makes a valid edit the channel's spec, or only describes the change in a dry run.
-func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Action, edit *spec.Channel) (none putAnswer, _ *problem) {
+func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit.Action, edit *spec.Channel) (none putResponse, _ *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
@@ -102,13 +102,13 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 	want := &full
 	version, prob := ifMatch(r, have)
 	if prob != nil {
-		return none, a.mentionRepeat(prob, want)
+		return none, a.mentionRetry(prob, want)
 	}
 	if err != nil {
-		return none, a.refuseSpec(ctx, r, act, badSpec(err.Error()))
+		return none, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
 	if conflict := a.deps.Machine.QueueConflict(want); conflict != "" {
-		return none, a.refuseSpec(ctx, r, act, badSpec(conflict))
+		return none, a.rejectSpec(ctx, r, action, badSpec(conflict))
 	}
 	if edit.KeepsValues() {
 		version = have.Version // or the commit could bring back a value that somebody has just replaced
@@ -118,22 +118,22 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 		return none, prob
 	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {
-		return none, a.refuseSpec(ctx, r, act, prob)
+		return none, a.rejectSpec(ctx, r, action, prob)
 	}
 	if isOn(r, "dry_run") {
-		return putAnswer{other: a.dryRun(ctx, have, edit, want, discards(r))}, nil
+		return putResponse{other: a.dryRun(ctx, have, edit, want, discards(r))}, nil
 	}
 	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
-		act.Changes = spec.AuditedChanges(specOf(have), want)
-		if result, prob = a.changeChannel(ctx, act, want, discards(r), cmd); prob != nil {
+		action.Changes = spec.AuditedChanges(specOf(have), want)
+		if result, prob = a.changeChannel(ctx, action, want, discards(r), cmd); prob != nil {
 			return none, prob
 		}
 	}
-	out := a.changeAnswer(want.Name, result)
+	out := a.changeResponse(want.Name, result)
 	out.Warnings = a.warnings(ctx, want)
-	return putAnswer{usual: &out}, nil
+	return putResponse{usual: &out}, nil
 }
 
 // specOf returns nil for a channel that does not exist.
@@ -146,20 +146,20 @@ func specOf(c fsm.ChannelInfo) *spec.Channel {
 
 func discards(r *http.Request) bool { return isOn(r, "discard") }
 
-func channelAct(r *http.Request, action string) (audit.Action, *problem) {
+func channelAction(r *http.Request, actionName string) (audit.Action, *problem) {
 	reason := r.URL.Query().Get("reason")
-	act := actOf(r, action, reason, pathTargets(r)...)
+	action := actionOf(r, actionName, reason, pathTargets(r)...)
 	if discards(r) {
-		act.Reason = "discarding: " + reason
+		action.Reason = "discarding: " + reason
 	}
-	return act, checkReason(reason, maxActReason)
+	return action, checkReason(reason, maxActionReason)
 }
 
 func badSpec(detail string) *problem {
 	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "bad channel spec", detail).notCommitted()
 }
 
-// dryRun returns the changes that an edit would make, and the reason if it would be refused. want is the edit with its
+// dryRun returns the changes that an edit would make, and the reason if it would be rejected. want is the edit with its
 // kept values.
 func (a channelAPI) dryRun(ctx context.Context, have fsm.ChannelInfo, edit, want *spec.Channel, discard bool) *apitype.ChannelPreview {
 	out := &apitype.ChannelPreview{Name: want.Name, Semantics: string(want.Semantics), DryRun: true, Index: have.Index, Version: have.Version}
@@ -188,7 +188,7 @@ func (a channelAPI) deliveriesAtRisk(ch fsm.ChannelInfo, want *spec.Channel) str
 }
 
 func (a channelAPI) deleteChannel(r *http.Request) (none apitype.Applied, _ *problem) {
-	act, prob := channelAct(r, "channel.delete")
+	action, prob := channelAction(r, "channel.delete")
 	if prob != nil {
 		return none, prob
 	}
@@ -202,13 +202,13 @@ func (a channelAPI) deleteChannel(r *http.Request) (none apitype.Applied, _ *pro
 		return none, prob
 	}
 	cmd := command.ChannelDelete{Name: ch.Name, Discard: discards(r)}
-	result, prob := a.changeChannel(ctx, act, &spec.Channel{Name: ch.Name}, discards(r), cmd)
-	return a.changeAnswer(ch.Name, result), prob
+	result, prob := a.changeChannel(ctx, action, &spec.Channel{Name: ch.Name}, discards(r), cmd)
+	return a.changeResponse(ch.Name, result), prob
 }
 
 // changeChannel commits cmd, which turns the channel into want. It returns once this node has applied the change,
 // so that the client's next request sees it.
-func (a channelAPI) changeChannel(ctx context.Context, act audit.Action, want *spec.Channel, discard bool, cmd command.Command) (command.ChannelResult, *problem) {
+func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, want *spec.Channel, discard bool, cmd command.Command) (command.ChannelResult, *problem) {
 	var detail string
 	if ch, ok := a.deps.Machine.Channel(want.Name); ok && discard {
 		if lost := a.deliveriesAtRisk(ch, want); lost != "" {
@@ -216,7 +216,7 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Action, want *s
 		}
 	}
 	var result command.ChannelResult
-	prob := a.audited(ctx, act, detail, func() (prob *problem) {
+	prob := a.audited(ctx, action, detail, func() (prob *problem) {
 		if result, prob = commit[command.ChannelResult](ctx, a.backend, cmd); prob != nil {
 			return prob
 		}
@@ -230,8 +230,8 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Action, want *s
 	return result, nil
 }
 
-// changeAnswer describes a channel after a change.
-func (a channelAPI) changeAnswer(name string, result command.ChannelResult) apitype.Applied {
+// changeResponse describes a channel after a change.
+func (a channelAPI) changeResponse(name string, result command.ChannelResult) apitype.Applied {
 	out := apitype.Applied{Name: name, Index: result.Index, Version: result.Version, Changed: result.Changed}
 	if ch, ok := a.deps.Machine.Channel(name); ok {
 		out.Semantics = string(ch.Spec.Semantics)

@@ -40,24 +40,24 @@ func (s *surface) storedWebhook() spec.Webhook {
 func TestAnEditKeepsTheRedactedValuesAndNoAnswerShowsThem(t *testing.T) {
 	s, shown := withSecrets(t)
 	var applied apitype.Applied
-	answers := s.call("PUT", editedPath, edited(shown)).ok(&applied).body
+	responses := s.call("PUT", editedPath, edited(shown)).ok(&applied).body
 	require.False(t, applied.Changed)
 
 	edit := edited(shown, `"15s"`, `"5s"`, `"X-B":"REDACTED"`, `"X-B":"new"`)
 	var preview apitype.ChannelPreview
-	answers += s.call("PUT", editedPath+"?dry_run=1", edit).ok(&preview).body
+	responses += s.call("PUT", editedPath+"?dry_run=1", edit).ok(&preview).body
 	var changes []string
 	for _, c := range preview.Changes {
 		changes = append(changes, spec.Change(c).String())
 	}
 	require.Equal(t, []string{`~ emitters[e].webhook.headers.X-B: "REDACTED" -> "new"`, `~ emitters[e].webhook.timeout: "15s" -> "5s"`}, changes)
-	answers += s.call("PUT", editedPath, edit, "If-Match: "+shown.ETag()).ok(nil).body
+	responses += s.call("PUT", editedPath, edit, "If-Match: "+shown.ETag()).ok(nil).body
 	require.Equal(t, "https://x.example/in?k=hush1&hush2==", s.storedWebhook().URL)
 	require.Equal(t, map[string]string{"X-A": "hush3", "X-B": "new"}, s.storedWebhook().Headers)
 
-	answers += s.call("PUT", editedPath+"?dry_run=1", `{"semantics":"at-least-once","order":"none"}`).ok(nil).body
-	answers += s.call("POST", editedPath+"/check", edit).ok(nil).body
-	require.NotContains(t, answers+s.get("/v1/audit").ok(nil).body, "hush")
+	responses += s.call("PUT", editedPath+"?dry_run=1", `{"semantics":"at-least-once","order":"none"}`).ok(nil).body
+	responses += s.call("POST", editedPath+"/check", edit).ok(nil).body
+	require.NotContains(t, responses+s.get("/v1/audit").ok(nil).body, "hush")
 }
 
 func TestAKeptValueCannotBeSentElsewhere(t *testing.T) {

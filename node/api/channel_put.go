@@ -17,8 +17,8 @@ import (
 func tagChannel(w http.ResponseWriter, c apitype.Channel) { w.Header().Set("ETag", c.ETag()) }
 
 // tagApplied sets the ETag, and the status 201 for a new channel. A dry run has neither.
-func tagApplied(w http.ResponseWriter, answer putAnswer) {
-	c := answer.usual
+func tagApplied(w http.ResponseWriter, response putResponse) {
+	c := response.usual
 	if c == nil {
 		return
 	}
@@ -48,9 +48,9 @@ func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem
 	return 0, preconditionFailed("the channel's ETag is " + current)
 }
 
-// mentionRepeat adds a hint to a 412 if the channel already is as wanted. The change that the client has not seen is
+// mentionRetry adds a hint to a 412 if the channel already is as wanted. The change that the client has not seen is
 // then probably its own.
-func (a channelAPI) mentionRepeat(prob *problem, want *spec.Channel) *problem {
+func (a channelAPI) mentionRetry(prob *problem, want *spec.Channel) *problem {
 	if _, same := a.deps.Machine.ChannelIs(want.Name, want.Canonical()); same {
 		prob.Detail += "; the channel already has this spec, perhaps from an earlier attempt of this request"
 	}

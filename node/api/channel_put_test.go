@@ -11,7 +11,7 @@ import (
 	"penstock/client/apitype"
 )
 
-func (s *surface) putByKey(fields string, headers ...string) answer {
+func (s *surface) putByKey(fields string, headers ...string) response {
 	return s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"key"`+fields+`}`, headers...)
 }
 

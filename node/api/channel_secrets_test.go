@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func (s *surface) putWebhook(fields string) answer {
+func (s *surface) putWebhook(fields string) response {
 	return s.call("PUT", "/v1/channels/c", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"webhook","webhook":{`+fields+`}}]}`)
 }
 

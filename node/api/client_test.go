@@ -56,19 +56,19 @@ func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 }
 
 // holder is the node that holds a bucket. As a member it has another name.
-type holder struct{ Cluster }
+type activeNode struct{ Cluster }
 
-func (holder) IsLeader() bool { return true }
+func (activeNode) IsLeader() bool { return true }
 
 func TestOnlyAProducerLearnsWhoAnswersAndWhoLeads(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
-	names := func(a answer) string {
+	names := func(a response) string {
 		return a.header.Get(apitype.HeaderNode) + " " + a.header.Get(apitype.HeaderLeader)
 	}
 	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, batch("a"), batchType).ok(nil)))
 	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, "[", batchType)), "a rejection")
-	s.api.deps.Cluster = holder{s.api.deps.Cluster}
+	s.api.deps.Cluster = activeNode{s.api.deps.Cluster}
 	require.Equal(t, "n1 n1", names(s.call("POST", ordersPath, batch("b"), batchType).ok(nil)))
 
 	s, _, _ = guarded(t)

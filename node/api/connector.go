@@ -10,7 +10,7 @@ import (
 	"penstock/node/audit"
 )
 
-// verifyPlugins refuses a spec that its new or changed plugins cannot serve.
+// verifyPlugins rejects a spec that its new or changed plugins cannot serve.
 func (a channelAPI) verifyPlugins(ctx context.Context, want *spec.Channel) *problem {
 	cores.Leave(ctx) // the plugins may be slow
 	have, _ := a.deps.Machine.Channel(want.Name)
@@ -38,9 +38,9 @@ func (a channelAPI) checkConnectors(r *http.Request, in body[spec.Channel]) (api
 		return apitype.ConnectorCheck{}, prob
 	}
 	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.deps.NodeID}
-	act := actOf(r, audit.ConnectorCheck, "", pathTargets(r)...)
-	act.Changes = channel.AuditedPlugins()
-	prob = a.audited(ctx, act, "", func() *problem {
+	action := actionOf(r, audit.ConnectorCheck, "", pathTargets(r)...)
+	action.Changes = channel.AuditedPlugins()
+	prob = a.audited(ctx, action, "", func() *problem {
 		out.Findings = a.plugins.check(ctx, &channel)
 		return nil
 	})

@@ -28,7 +28,7 @@ const (
 	maxOutlineBytes = 8 << 20
 )
 
-// pluginChecker tries the plugins of a spec in short-lived processes. Its answers have the plugins' own words,
+// pluginChecker tries the plugins of a spec in short-lived processes. Its responses have the plugins' own words,
 // because only admins get them, and no event is involved. It is safe for concurrent use.
 type pluginChecker struct {
 	host  *pluginhost.Host
@@ -64,7 +64,7 @@ func pluginUses(c *spec.Channel) (all []pluginUse) {
 	return all
 }
 
-// verify returns an error if a plugin of want is missing, refuses its configuration, or cannot keep the channel's
+// verify returns an error if a plugin of want is missing, rejects its configuration, or cannot keep the channel's
 // guarantee. It skips those that are the same in have, so that a broken plugin does not block other changes.
 func (c *pluginChecker) verify(ctx context.Context, have, want *spec.Channel) error {
 	old := pluginUses(have)
@@ -98,12 +98,12 @@ func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apit
 	results := make([]checkResult, len(uses))
 	c.each(ctx, uses[:n], func(i int, u pluginUse) { results[i] = c.checkOne(ctx, u, nil) })
 	var sources []*plugin.UpstreamSource
-	room := maxOutlineBytes
+	capacity := maxOutlineBytes
 	for i, u := range uses[:n] {
 		source := &plugin.UpstreamSource{Name: u.id.Name, Connector: results[i].connector}
-		if outline := results[i].outline; len(outline) <= room {
+		if outline := results[i].outline; len(outline) <= capacity {
 			source.Outline = outline
-			room -= len(outline)
+			capacity -= len(outline)
 		}
 		sources = append(sources, source)
 	}
@@ -147,14 +147,14 @@ func (c *pluginChecker) ask(ctx context.Context, u pluginUse, upstream *plugin.U
 	}
 	in := proto.CloneOf(p.Instance)
 	in.Upstream = upstream
-	answer, err := connector.Check(ctx, in)
+	response, err := connector.Check(ctx, in)
 	if err != nil {
 		return r, err
 	}
-	r.connector, r.outline = in.Connector, answer.Outline
-	for _, f := range answer.Findings {
+	r.connector, r.outline = in.Connector, response.Outline
+	for _, f := range response.Findings {
 		if len(r.findings) == maxFindings {
-			return r, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
+			return r, fmt.Errorf("%d findings, more than %d", len(response.Findings), maxFindings)
 		}
 		r.findings = append(r.findings, apitype.CheckStep{
 			Path: u.path, Subject: p.Text(f.Subject).For(true), OK: f.Ok, Warning: f.Ok && f.Warning, Detail: p.Text(f.Detail).For(true),

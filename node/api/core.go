@@ -11,10 +11,10 @@ import (
 	"penstock/internal/semaphore"
 )
 
-// offCore releases the request's core before it writes an answer, because the client controls how long that
+// offCore releases the request's core before it writes a response, because the client controls how long that
 // takes.
 //
-// Writing a large answer to a fast client is CPU-heavy too. So offCore writes it in parts while holding a core,
+// Writing a large response to a fast client is CPU-heavy too. So offCore writes it in parts while holding a core,
 // until the client turns out to be slow.
 type offCore struct {
 	http.ResponseWriter
@@ -22,8 +22,8 @@ type offCore struct {
 	slow bool
 }
 
-// answerPart is the size of one such part. Writing it takes well under a millisecond.
-const answerPart = 256 << 10
+// responsePart is the size of one such part. Writing it takes well under a millisecond.
+const responsePart = 256 << 10
 
 // Unwrap lets http.ResponseController reach the connection.
 func (o *offCore) Unwrap() http.ResponseWriter { return o.ResponseWriter }
@@ -34,7 +34,7 @@ func (o *offCore) Write(p []byte) (int, error) {
 	for !o.slow && len(p)-written > cores.Free {
 		var n int
 		var err error
-		part := p[written:min(len(p), written+answerPart)]
+		part := p[written:min(len(p), written+responsePart)]
 		enough, busy := cores.Briefly(o.ctx, func() { n, err = o.ResponseWriter.Write(part) })
 		written += n
 		if err = errors.Join(busy, err); err != nil {
@@ -78,7 +78,7 @@ func (a *backend) buffered(next http.Handler) http.HandlerFunc {
 	}
 }
 
-// bufferedBody buffers the body of an answer, and passes the status and headers through.
+// bufferedBody buffers the body of a response, and passes the status and headers through.
 type bufferedBody struct {
 	http.ResponseWriter
 	bytes.Buffer

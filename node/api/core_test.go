@@ -59,22 +59,22 @@ func TestWorkWaitsForACoreWithinItsDeadline(t *testing.T) {
 
 		large := batch("large=" + strings.Repeat("x", cores.Free))
 		list := func(n int) string { return "[" + strings.Repeat("1,", n) + "1]" }
-		for name, ask := range map[string]func() answer{
-			"parsing": func() answer { return s.call("POST", ordersPath+"?timeout=2s", large, batchType) },
-			"inflating": func() answer {
+		for name, ask := range map[string]func() response{
+			"parsing": func() response { return s.call("POST", ordersPath+"?timeout=2s", large, batchType) },
+			"inflating": func() response {
 				return s.call("POST", ordersPath+"?timeout=2s", gzipped(t, large), batchType, "Content-Encoding: gzip")
 			},
-			"schema": func() answer {
+			"schema": func() response {
 				return s.call("POST", "/v1/channels/held/events?timeout=2s", list(500), "Content-Type: application/json")
 			},
-			"dear schema": func() answer {
+			"dear schema": func() response {
 				return s.call("POST", "/v1/channels/held/events?timeout=2s", list(5000), "Content-Type: application/json")
 			},
-			"page":         func() answer { return s.get("/v1/channels/orders/events?from=1") },
-			"explain":      func() answer { return s.get("/v1/events/none") },
-			"dead letters": func() answer { return s.get("/v1/dlq?events=1") },
-			"channels":     func() answer { return s.get("/v1/channels") },
-			"metrics":      func() answer { return s.get("/metrics") },
+			"page":         func() response { return s.get("/v1/channels/orders/events?from=1") },
+			"explain":      func() response { return s.get("/v1/events/none") },
+			"dead letters": func() response { return s.get("/v1/dlq?events=1") },
+			"channels":     func() response { return s.get("/v1/channels") },
+			"metrics":      func() response { return s.get("/metrics") },
 		} {
 			begin := time.Now()
 			p := ask().problem(429, "overloaded")

@@ -58,12 +58,12 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (none list[apitype.DeadL
 	if isOn(r, "events") {
 		a.nameEvents(ctx, page, out, namedBytes)
 	}
-	answer := apitype.DeadLetterPage{DeadLetters: []apitype.DeadLetter{}, Truncated: more}
+	response := apitype.DeadLetterPage{DeadLetters: []apitype.DeadLetter{}, Truncated: more}
 	if more {
 		last := page[len(page)-1]
-		answer.Next = fmt.Sprintf("%d.%d.%d", last.ChannelIndex, last.EmitterIndex, last.Seq)
+		response.Next = fmt.Sprintf("%d.%d.%d", last.ChannelIndex, last.EmitterIndex, last.Seq)
 	}
-	return listOf(answer, out, itself), nil
+	return listOf(response, out, itself), nil
 }
 
 func (a deadLetterAPI) letterQueryOf(r *http.Request) (q deadletter.PageQuery, prob *problem) {
@@ -107,25 +107,25 @@ func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, ou
 	}
 }
 
-type letterAnswer = either[apitype.DeadLetter, apitype.ResolvedLetter]
+type letterResponse = either[apitype.DeadLetter, apitype.ResolvedLetter]
 
-func (a deadLetterAPI) getDeadLetter(r *http.Request) (letterAnswer, *problem) {
+func (a deadLetterAPI) getDeadLetter(r *http.Request) (letterResponse, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		return letterAnswer{}, prob
+		return letterResponse{}, prob
 	}
 	switch l := a.deps.DeadLetters.Find(r.PathValue("id")); {
 	case l.Open:
-		return letterAnswer{usual: new(a.withEvent(r, l.Letter))}, nil
+		return letterResponse{usual: new(a.withEvent(r, l.Letter))}, nil
 	case l.Closed:
 		out := apitype.ResolvedLetter{ID: r.PathValue("id"), Position: apitype.Position(l.Position), State: l.Result.String(), ResolvedAt: apitype.Timestamp(l.At)}
 		if e, ok := a.deps.Machine.Emitter(l.EmitterRef); ok {
 			out.Channel, out.Emitter = e.Channel, e.Emitter
 		}
-		return letterAnswer{other: &out}, nil
+		return letterResponse{other: &out}, nil
 	default:
-		return letterAnswer{}, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such dead letter",
+		return letterResponse{}, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such dead letter",
 			"the id is unknown, or the dead letter was resolved too long ago")
 	}
 }

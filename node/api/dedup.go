@@ -27,9 +27,9 @@ func (a clusterAPI) boundDedup(r *http.Request, in body[apitype.DedupRequest]) (
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	req, prob := in.decode()
-	act := actOf(r, "cluster.dedup", r.URL.Query().Get("reason"))
-	if prob := cmp.Or(prob, checkReason(act.Reason, maxActReason)); prob != nil {
-		return apitype.Dedup{}, a.reject(ctx, act, prob)
+	action := actionOf(r, "cluster.dedup", r.URL.Query().Get("reason"))
+	if prob := cmp.Or(prob, checkReason(action.Reason, maxActionReason)); prob != nil {
+		return apitype.Dedup{}, a.reject(ctx, action, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {
 		return apitype.Dedup{}, prob
@@ -37,7 +37,7 @@ func (a clusterAPI) boundDedup(r *http.Request, in body[apitype.DedupRequest]) (
 	if now := a.deps.Machine.Dedup(); req.Bound > 0 && now.Bound == uint64(req.Bound) {
 		return dedupOf(now), nil
 	}
-	prob = a.audited(ctx, act, req.Bound.String(), func() *problem { return a.commitBound(ctx, req.Bound) })
+	prob = a.audited(ctx, action, req.Bound.String(), func() *problem { return a.commitBound(ctx, req.Bound) })
 	return dedupOf(a.deps.Machine.Dedup()), prob
 }
 

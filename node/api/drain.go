@@ -11,7 +11,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// drainState lets a shutdown answer every accepted request. New writes are refused, and running ones finish.
+// drainState lets a shutdown respond to every accepted request. New writes are rejected, and running ones finish.
 // Unfinished uploads are interrupted and reported as not committed.
 type drainState struct {
 	// begun ends when the drain starts. idle is closed when the last accepted request has ended after that.
@@ -90,7 +90,7 @@ func (d *drainState) setDeadline(rc *http.ResponseController, deadline time.Time
 	_ = rc.SetReadDeadline(deadline) // fails only without a connection
 }
 
-// begin refuses new requests from now on.
+// begin rejects new requests from now on.
 func (d *drainState) begin() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -145,7 +145,7 @@ func (d *drainState) quiet() <-chan struct{} {
 	return d.mu.quiet
 }
 
-// accepted wraps the handler of a write. The node answers an accepted write before it stops, and accepts none
+// accepted wraps the handler of a write. The node responds to an accepted write before it stops, and accepts none
 // during a drain. The body must arrive within the request's timeout.
 func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -198,16 +198,16 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// AnnounceStop makes /readyz fail, and closes each connection after its next answer. All requests are still served.
+// AnnounceStop makes /readyz fail, and closes each connection after its next response. All requests are still served.
 func (a *API) AnnounceStop() { a.drain.announced.Store(true) }
 
-// BeginDrain makes /readyz fail, refuses new writes with 503, and ends waiting tails.
+// BeginDrain makes /readyz fail, rejects new writes with 503, and ends waiting tails.
 func (a *API) BeginDrain() { a.drain.begin() }
 
 // CutBodies interrupts running uploads. Each gets a 503 and is certainly not committed.
 func (a *API) CutBodies() { a.drain.cutBodies() }
 
-// WaitDrained returns once every accepted request has been answered, or with ctx's error.
+// WaitDrained returns once every accepted request has got its response, or with ctx's error.
 func (a *API) WaitDrained(ctx context.Context) error {
 	select {
 	case <-a.drain.idle:

@@ -29,9 +29,9 @@ func newSlowBody(t *testing.T, begin string) *slowBody {
 }
 
 // post sends a request in the background.
-func post(t *testing.T, url string, body io.Reader) <-chan answer {
+func post(t *testing.T, url string, body io.Reader) <-chan response {
 	t.Helper()
-	got := make(chan answer, 1)
+	got := make(chan response, 1)
 	req, err := http.NewRequest("POST", url, body)
 	require.NoError(t, err)
 	req.Header.Set("Content-Type", "application/cloudevents-batch+json")
@@ -39,10 +39,10 @@ func post(t *testing.T, url string, body io.Reader) <-chan answer {
 	go func() {
 		resp, err := client.Do(req)
 		if err != nil {
-			got <- answer{t: t, body: err.Error()}
+			got <- response{t: t, body: err.Error()}
 			return
 		}
-		got <- answerOf(t, resp, nil)
+		got <- responseOf(t, resp, nil)
 	}()
 	return got
 }
@@ -54,14 +54,14 @@ func oneConnection(t *testing.T) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-func within(t *testing.T, what string, d time.Duration, ch <-chan answer) answer {
+func within(t *testing.T, what string, d time.Duration, ch <-chan response) response {
 	t.Helper()
 	select {
 	case a := <-ch:
 		return a
 	case <-time.After(d):
 		require.Fail(t, "no response: "+what)
-		return answer{}
+		return response{}
 	}
 }
 
@@ -185,7 +185,7 @@ func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
 		req, err := http.NewRequest("PUT", server.URL+"/v1/channels/new", newSlowBody(t, "{"))
 		require.NoError(t, err)
 		resp, err := bubble.Client(t).Do(req)
-		answerOf(t, resp, err).problem(408, "bad-request")
+		responseOf(t, resp, err).problem(408, "bad-request")
 		s.requireNothingReserved()
 	})
 }
@@ -220,7 +220,7 @@ func TestConnectionIsReusableAfterTheBodyDeadline(t *testing.T) {
 		client := oneConnection(t)
 		for i := range 3 {
 			resp, err := client.Post(server.URL+ordersPath, "application/cloudevents-batch+json", bytes.NewReader([]byte(batch("a"))))
-			answerOf(t, resp, err).ok(nil)
+			responseOf(t, resp, err).ok(nil)
 			if i < 2 {
 				<-time.After(150 * time.Millisecond)
 			}
@@ -239,9 +239,9 @@ func TestConnectionIsReusableAfterASlowWriteWithoutABody(t *testing.T) {
 		req, err := http.NewRequest("DELETE", server.URL+"/v1/channels/orders?timeout=100ms", nil)
 		require.NoError(t, err)
 		resp, err := client.Do(req)
-		answerOf(t, resp, err).ok(nil)
+		responseOf(t, resp, err).ok(nil)
 		resp, err = client.Get(server.URL + "/v1/dlq")
-		answerOf(t, resp, err).ok(nil)
+		responseOf(t, resp, err).ok(nil)
 	})
 }
 
@@ -253,16 +253,16 @@ func TestARefusalReachesAClientThatStillSends(t *testing.T) {
 	server := s.serve()
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
-	refused := func(status int, kind string) {
+	rejected := func(status int, kind string) {
 		for range 3 {
 			resp, err := client.Post(server.URL+ordersPath, "application/json", bytes.NewReader(make([]byte, 20<<20)))
 			require.NoError(t, err)
-			require.Equal(t, "no", answerOf(t, resp, err).problem(status, kind).Committed)
+			require.Equal(t, "no", responseOf(t, resp, err).problem(status, kind).Committed)
 		}
 	}
-	refused(413, "too-large")
+	rejected(413, "too-large")
 	s.api.BeginDrain()
-	refused(503, "shutting-down")
+	rejected(503, "shutting-down")
 }
 
 // An accepted request is completed even if its client disconnects.

@@ -15,35 +15,35 @@ import (
 	"penstock/node/audit"
 )
 
-// emitterOfAct returns the emitter that an operator's act is for. It audits a refusal.
-func (a statusAPI) emitterOfAct(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], action string) (e fsm.EmitterInfo, act audit.Action, prob *problem) {
+// emitterOfAction returns the emitter that an operator's action is for. It audits a rejection.
+func (a statusAPI) emitterOfAction(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], actionName string) (e fsm.EmitterInfo, action audit.Action, prob *problem) {
 	req, prob := in.decode()
-	act = actOf(r, action, req.Reason, pathTargets(r)...)
+	action = actionOf(r, actionName, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob == nil {
 		if prob := a.readIndex(ctx); prob != nil {
-			return e, act, prob
+			return e, action, prob
 		}
 		e, prob = a.localEmitter(r.PathValue("channel"), r.PathValue("emitter"))
 	}
 	if prob != nil {
-		return e, act, a.reject(ctx, act, prob)
+		return e, action, a.reject(ctx, action, prob)
 	}
-	return e, act, nil
+	return e, action, nil
 }
 
 func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (out apitype.Retried, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	e, act, prob := a.emitterOfAct(ctx, r, in, "emitter.retry")
+	e, action, prob := a.emitterOfAction(ctx, r, in, "emitter.retry")
 	switch {
 	case prob != nil:
 		return out, prob
 	case e.Paused:
-		return out, a.reject(ctx, act, newProblem(http.StatusConflict, apitype.KindConflict, "not retried", "the emitter is paused; resume it").notCommitted())
+		return out, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not retried", "the emitter is paused; resume it").notCommitted())
 	case e.Owner == "":
 		return out, ownerProblem("the emitter has no owner now").notCommitted()
 	}
-	prob = a.audited(ctx, act, "", func() *problem {
+	prob = a.audited(ctx, action, "", func() *problem {
 		var err error
 		if out, err = a.deps.Diagnosis.Retry(ctx, e); err != nil {
 			return ownerProblem(err.Error())
@@ -62,11 +62,11 @@ func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out ap
 	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 	defer cancel()
-	e, act, prob := a.emitterOfAct(ctx, r, in, "emitter.test")
+	e, action, prob := a.emitterOfAction(ctx, r, in, "emitter.test")
 	if prob != nil {
 		return out, prob
 	}
-	err := a.deps.Audit.Do(ctx, act, func([16]byte) (result, detail string) {
+	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
 		if out, prob = a.try(ctx, e, a.mayConsume(r, e.Channel)); prob != nil {
 			return fsm.AuditUnknown, prob.Detail
 		}
@@ -77,7 +77,7 @@ func (a statusAPI) test(r *http.Request, in body[apitype.ReasonRequest]) (out ap
 		return fsm.AuditSuccess, detail
 	})
 	if err != nil {
-		return out, a.actProblem(err)
+		return out, a.actionProblem(err)
 	}
 	return out, prob
 }

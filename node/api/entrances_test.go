@@ -44,7 +44,7 @@ var entrances = map[string]entrance{
 	},
 }
 
-func (a answer) err() error {
+func (a response) err() error {
 	if a.code != 200 {
 		return fmt.Errorf("%d: %s", a.code, a.body)
 	}

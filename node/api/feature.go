@@ -10,7 +10,7 @@ import (
 	"penstock/fsm/command"
 )
 
-// requireEnabled refuses a command above the cluster's feature level, and names the members that keep the level
+// requireEnabled rejects a command above the cluster's feature level, and names the members that keep the level
 // down. The leader checks again, but it may run an older version.
 func (b *backend) requireEnabled(c command.Command, title string) *problem {
 	err := b.deps.Machine.CheckEnabled(command.Encode(c))

@@ -26,26 +26,26 @@ func (a channelAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], v
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	req, prob := in.decode()
-	answer := apitype.GapDecision{Channel: r.PathValue("channel"), Source: r.PathValue("source"), Skip: skip}
-	act := actOf(r, "source."+verb, req.Reason, pathTargets(r)...)
+	response := apitype.GapDecision{Channel: r.PathValue("channel"), Source: r.PathValue("source"), Skip: skip}
+	action := actionOf(r, "source."+verb, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
-	owned, prob := a.ownership(fsm.KindSource, answer.Channel, answer.Source)
+	owned, prob := a.ownership(fsm.KindSource, response.Channel, response.Source)
 	if prob != nil {
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	}
 	source, _ := a.deps.Machine.Source(owned.Ref.EmitterIndex)
 	if source.Gap == (fsm.Gap{}) {
-		return none, a.reject(ctx, act, noGap(fmt.Sprintf("source %s/%s has not stopped at a gap", answer.Channel, answer.Source)))
+		return none, a.reject(ctx, action, noGap(fmt.Sprintf("source %s/%s has not stopped at a gap", response.Channel, response.Source)))
 	}
 	// Viewers read the audit trail, so it has none of the plugin's words.
 	found := time.Unix(0, source.Gap.FoundAt).UTC().Format(time.RFC3339)
 	detail := fmt.Sprintf("the gap was found at %s, behind %d events of the source", found, source.Accepted)
-	return answer, a.audited(ctx, act, detail, func() *problem {
+	return response, a.audited(ctx, action, detail, func() *problem {
 		result, prob := a.commitPlain(ctx, command.GapDecision{Source: source.Index, Revision: source.Revision, Skip: skip})
 		if prob == nil && result.Status != command.OK {
 			return noGap("the source changed during the request; look at it again")

@@ -24,12 +24,12 @@ func (a *API) guard(r route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		ctx, err := a.authorize(q, r)
 		caller := callerOf(ctx)
-		defer a.noteRefusal(w, q, r, caller)
+		defer a.noteRejection(w, q, r, caller)
 		if caller.Known() || err == nil && !r.need.Public() { // a node without tokens trusts every caller
 			anonymous.MarkAuthenticated(ctx)
 		}
 		if err != nil {
-			a.refuse(w, q, r, caller.Actor, err)
+			a.reject(w, q, r, caller.Actor, err)
 			return
 		}
 		if err := r.checkQuery(q.URL.RawQuery); err != nil {
@@ -98,13 +98,13 @@ func queryOf(r *http.Request) url.Values {
 	return r.URL.Query()
 }
 
-// isOn reports whether a switch in the query is set. checkQuery has refused all values but those of onOff.
+// isOn reports whether a switch in the query is set. checkQuery has rejected all values but those of onOff.
 func isOn(r *http.Request, name string) bool {
 	value := queryOf(r).Get(name)
 	return value == "1" || value == "true"
 }
 
-// checkQuery refuses unknown parameters and values, so that a typo such as ?dry_run=yes cannot cause a real change.
+// checkQuery rejects unknown parameters and values, so that a typo such as ?dry_run=yes cannot cause a real change.
 func (r route) checkQuery(raw string) error {
 	if r.query == nil || raw == "" {
 		return nil

@@ -12,8 +12,8 @@ import (
 
 // handler serves a route, and describes the route's bodies for docs/reference/openapi.yaml.
 type handler struct {
-	serve           http.HandlerFunc
-	request, answer content
+	serve             http.HandlerFunc
+	request, response content
 }
 
 // content describes a body: by its Go type if it is JSON, and otherwise by its media types. The zero value is no body.
@@ -26,19 +26,19 @@ func jsonOf[T any]() content { return content{json: reflect.TypeFor[T]()} }
 
 func media(types ...string) content { return content{media: types} }
 
-// typed adapts a function that returns its answer. If it returns a problem, the answer is ignored. Otherwise each of
+// typed adapts a function that returns its response. If it returns a problem, the response is ignored. Otherwise each of
 // before may set headers and the status.
 func typed[Out any](handle func(*http.Request) (Out, *problem), before ...func(http.ResponseWriter, Out)) handler {
-	return handler{answer: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
-		answer, prob := handle(r)
+	return handler{response: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
+		response, prob := handle(r)
 		if prob != nil {
 			prob.write(w)
 			return
 		}
 		for _, f := range before {
-			f(w, answer)
+			f(w, response)
 		}
-		writeJSON(w, answer)
+		writeJSON(w, response)
 	}}
 }
 
@@ -76,7 +76,7 @@ func (b body[T]) decode() (v T, prob *problem) {
 	return v, prob
 }
 
-// either is an answer that has one of two types. Exactly one field is set.
+// either is a response that has one of two types. Exactly one field is set.
 type either[A, B any] struct {
 	usual *A
 	other *B

@@ -136,7 +136,7 @@ func hook(name string) spec.Emitter {
 	return spec.Emitter{Name: name, Kind: spec.KindWebhook, Webhook: &spec.Webhook{URL: "http://127.0.0.1:1/"}}
 }
 
-type answer struct {
+type response struct {
 	t      testing.TB
 	code   int
 	header http.Header
@@ -144,7 +144,7 @@ type answer struct {
 }
 
 // call makes one request, and requires an answer that the OpenAPI document allows. headers are "Name: value".
-func (s *surface) call(method, path, body string, headers ...string) answer {
+func (s *surface) call(method, path, body string, headers ...string) response {
 	s.t.Helper()
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
 	r.RemoteAddr, r.Host = "127.0.0.1:5555", "localhost:7070"
@@ -162,14 +162,14 @@ func (s *surface) call(method, path, body string, headers ...string) answer {
 	}
 	w := httptest.NewRecorder()
 	s.api.ServeHTTP(w, r)
-	a := answer{t: s.t, code: w.Code, header: w.Header(), body: w.Body.String()}
+	a := response{t: s.t, code: w.Code, header: w.Header(), body: w.Body.String()}
 	if _, pattern := s.api.mux.Handler(r); method != http.MethodHead {
 		a.requireDocumented(pattern)
 	}
 	return a
 }
 
-func (s *surface) get(path string) answer { s.t.Helper(); return s.call("GET", path, "") }
+func (s *surface) get(path string) response { s.t.Helper(); return s.call("GET", path, "") }
 
 const batchType = "Content-Type: application/cloudevents-batch+json"
 
@@ -183,7 +183,7 @@ func batch(ids ...string) string {
 	return "[" + strings.Join(all, ",") + "]"
 }
 
-func (a answer) ok(into any) answer {
+func (a response) ok(into any) response {
 	a.t.Helper()
 	require.Contains(a.t, []int{200, 201}, a.code, a.body)
 	if into != nil {
@@ -193,7 +193,7 @@ func (a answer) ok(into any) answer {
 }
 
 // problem checks the status, the kind, and the format common to all problems.
-func (a answer) problem(status int, kind string) problem {
+func (a response) problem(status int, kind string) problem {
 	a.t.Helper()
 	require.Equal(a.t, status, a.code, a.body)
 	require.Equal(a.t, "application/problem+json", a.header.Get("Content-Type"), a.body)
@@ -214,13 +214,13 @@ func (a answer) problem(status int, kind string) problem {
 // serve runs the surface behind an HTTP server on the test's network.
 func (s *surface) serve() *httptest.Server { return bubble.Server(s.t, s.api) }
 
-func answerOf(t testing.TB, resp *http.Response, err error) answer {
+func responseOf(t testing.TB, resp *http.Response, err error) response {
 	t.Helper()
 	require.NoError(t, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
-	return answer{t: t, code: resp.StatusCode, header: resp.Header, body: string(b)}
+	return response{t: t, code: resp.StatusCode, header: resp.Header, body: string(b)}
 }
 
 type noSources struct{}

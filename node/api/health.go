@@ -8,7 +8,7 @@ import (
 	"penstock/node/access"
 )
 
-// healthz answers 200 unless only a restart can help this node.
+// healthz returns 200 unless only a restart can help this node.
 func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
 	if err := a.deps.Alive(); err != nil {
 		if !mayView(a.deps.Access, r) { // the reason names a channel
@@ -19,7 +19,7 @@ func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
 	return apitype.Health{NodeID: a.deps.NodeID, Status: "ok"}, nil
 }
 
-// readyz answers 200 if this node has caught up, knows a leader, and is not draining.
+// readyz returns 200 if this node has caught up, knows a leader, and is not draining.
 func (a clusterAPI) readyz(r *http.Request) (apitype.Health, *problem) {
 	err := a.deps.Ready()
 	if err != nil && !mayView(a.deps.Access, r) { // the reason can contain names and addresses of other nodes

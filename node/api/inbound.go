@@ -19,7 +19,7 @@ type inboundAPI struct {
 	uploads *uploads
 }
 
-// receive answers 200 only after the event is committed, like ingest.
+// receive returns 200 only after the event is committed, like ingest.
 func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 	if prob := a.serve(w, r); prob != nil {
 		closeUnread(w, r)
@@ -27,33 +27,33 @@ func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// probe answers the GET or HEAD with which some senders test a URL. It tells no more than an unsigned POST.
+// probe responds to the GET or HEAD with which some senders test a URL. It tells no more than an unsigned POST.
 func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if _, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel")); err != nil {
-		a.strangerProblem(err).write(w)
+		a.anonymousProblem(err).write(w)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	_, _ = io.WriteString(w, "Send signed webhooks here with POST.\n")
 }
 
-// serve writes the answer unless it returns a problem.
+// serve writes the response unless it returns a problem.
 func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	address := anonymous.Address(r.RemoteAddr)
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))
 	if err != nil {
-		return a.strangerProblem(err)
+		return a.anonymousProblem(err)
 	}
 	upload := a.uploads.newUpload(ctx, cancel, w, address)
 	defer close(upload.left)
-	makeRoom := func() bool { return upload.makeRoom(ctx) }
-	request, err := a.deps.Ingest.EnterWebhook(address, makeRoom)
+	freeCapacity := func() bool { return upload.freeCapacity(ctx) }
+	request, err := a.deps.Ingest.EnterWebhook(address, freeCapacity)
 	if err != nil {
-		return a.strangerProblem(err)
+		return a.anonymousProblem(err)
 	}
 	defer request.Leave()
 	webhook := inbound.Request{Header: r.Header}
@@ -64,11 +64,11 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 		return a.uploadProblem(w, err)
 	}
 	webhook.Received = time.Now()
-	receipt, err := request.AcceptWebhook(ctx, ch, webhook, makeRoom)
+	receipt, err := request.AcceptWebhook(ctx, ch, webhook, freeCapacity)
 	if err != nil {
-		return a.strangerProblem(err)
+		return a.anonymousProblem(err)
 	}
-	answerWebhook(w, r, receipt)
+	respondToWebhook(w, r, receipt)
 	return nil
 }
 
@@ -79,15 +79,15 @@ func readWebhook(request *inbound.Request, body uploadBody, limits event.Limits)
 		return err
 	}
 	plain, err := event.Decompress(request.Header, request.Body, body, limits)
-	if refused, ok := errors.AsType[*event.Error](err); ok && refused.Kind != event.TooLarge {
+	if rejected, ok := errors.AsType[*event.Error](err); ok && rejected.Kind != event.TooLarge {
 		return nil
 	}
 	request.Body, request.Compressed = plain, request.Body
 	return err
 }
 
-// strangerProblem is ingestProblem without the details of a failed read, which describe the cluster.
-func (a inboundAPI) strangerProblem(err error) *problem {
+// anonymousProblem is ingestProblem without the details of a failed read, which describe the cluster.
+func (a inboundAPI) anonymousProblem(err error) *problem {
 	prob := a.ingestProblem(err)
 	if ingest.ReasonOf(err) == ingest.NotCaughtUp {
 		prob.Detail = ""
@@ -95,12 +95,12 @@ func (a inboundAPI) strangerProblem(err error) *problem {
 	return prob
 }
 
-func answerWebhook(w http.ResponseWriter, r *http.Request, receipt ingest.WebhookReceipt) {
+func respondToWebhook(w http.ResponseWriter, r *http.Request, receipt ingest.WebhookReceipt) {
 	switch {
 	case receipt.Challenge != nil:
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = io.WriteString(w, *receipt.Challenge)
 	case receipt.Scheme != spec.SchemeSlack: // Slack would show the body to its user
-		writeJSON(w, answerOfReceipt(r, receipt.Receipt))
+		writeJSON(w, responseOfReceipt(r, receipt.Receipt))
 	}
 }

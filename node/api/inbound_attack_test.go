@@ -40,8 +40,8 @@ func TestStrangersShareOneCatchUpASecond(t *testing.T) {
 func TestInboundWebhooksOfOneIPv6NetworkHaveOneShare(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
-	for room := true; room; {
-		_, room = s.api.deps.Ingest.Webhooks.Enter("2001:db8::/64")
+	for capacity := true; capacity; {
+		_, capacity = s.api.deps.Ingest.Webhooks.Enter("2001:db8::/64")
 	}
 	signature := "X-Hub-Signature-256: sha256=" + hexMAC("x", "{}")
 	s.call("POST", inboundPath, "{}", jsonType, signature, "RemoteAddr: [2001:db8::7]:1").problem(429, "overloaded")
@@ -53,7 +53,7 @@ func TestTheBordersOfASignedTextCannotBeMoved(t *testing.T) {
 		s := newSurface(t)
 		s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeStandard}, "whsec_a2V5")
 		now := fmt.Sprint(time.Now().Unix())
-		post := func(id, body string, more ...string) answer {
+		post := func(id, body string, more ...string) response {
 			mac := hmac.New(sha256.New, []byte("key"))
 			mac.Write([]byte(id + "." + now + "." + body))
 			signature := "Webhook-Signature: v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))

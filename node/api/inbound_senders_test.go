@@ -28,7 +28,7 @@ func TestASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSurface(t)
-			send := func(signed, shown string) answer {
+			send := func(signed, shown string) response {
 				return s.call("POST", inboundPath, "{}", jsonType, "At: "+shown, fmt.Sprintf(sig, shown, hexMAC("secret", signed+".{}")))
 			}
 			for format, write := range formats {
@@ -49,7 +49,7 @@ func TestASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
 func TestACompressedWebhookMayBeSignedInEitherForm(t *testing.T) {
 	s := newSurface(t, func(l *limits) { l.Limits.BodyBytes = 100_000 })
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "secret")
-	send := func(wire, signed string) answer {
+	send := func(wire, signed string) response {
 		return s.call("POST", inboundPath, wire, jsonType, "Content-Encoding: gzip", "X-Hub-Signature-256: sha256="+hexMAC("secret", signed))
 	}
 	small, large, bomb := `{"n":1}`, `"`+strings.Repeat("x", 50_000)+`"`, strings.Repeat(" ", 100_001)

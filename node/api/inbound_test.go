@@ -110,23 +110,23 @@ func TestInboundAcceptsEachSendersSignatureAndNoOther(t *testing.T) {
 func (x signedExample) test(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), x.in, x.secret)
-	refused := func(body string, headers ...string) string {
+	rejected := func(body string, headers ...string) string {
 		return s.call("POST", inboundPath, body, headers...).problem(401, "unauthorized").Detail
 	}
 	if x.at != 0 {
 		time.Sleep(time.Until(time.Unix(x.at-301, 0)))
-		require.Contains(t, refused(x.body, x.headers...), "timestamp", "from the future")
+		require.Contains(t, rejected(x.body, x.headers...), "timestamp", "from the future")
 		time.Sleep(601 * time.Second)
 	}
 	for i := range len(x.body) {
-		refused(flipBit(x.body, i), x.headers...)
+		rejected(flipBit(x.body, i), x.headers...)
 	}
 	for i := range 40 {
-		refused(x.body, append([]string{flipBit(x.headers[0], len(x.headers[0])-1-i)}, x.headers[1:]...)...)
+		rejected(x.body, append([]string{flipBit(x.headers[0], len(x.headers[0])-1-i)}, x.headers[1:]...)...)
 	}
-	refused(x.body, x.headers[1:]...)
+	rejected(x.body, x.headers[1:]...)
 	t.Setenv("TEST_NEW", "d3Jvbmch")
-	refused(x.body, x.headers...)
+	rejected(x.body, x.headers...)
 	require.Empty(t, s.storedEvents())
 
 	t.Setenv("TEST_NEW", x.secret)
@@ -141,7 +141,7 @@ func (x signedExample) test(t *testing.T) {
 	require.Equal(t, []string{x.id, x.typ, x.body}, []string{events[0].ID, events[0].Type, string(events[0].Data)})
 	if x.at != 0 {
 		time.Sleep(time.Second)
-		require.Contains(t, refused(x.body, x.headers...), "timestamp", "too old")
+		require.Contains(t, rejected(x.body, x.headers...), "timestamp", "too old")
 	}
 }
 
@@ -151,7 +151,7 @@ func hexMAC(secret, text string) string {
 	return fmt.Sprintf("%x", mac.Sum(nil))
 }
 
-func (s *surface) fromGitHub(secret, body string) answer {
+func (s *surface) fromGitHub(secret, body string) response {
 	return s.call("POST", inboundPath, body, jsonType, "X-Hub-Signature-256: sha256="+hexMAC(secret, body), "RemoteAddr: 192.0.2.1:1")
 }
 
@@ -196,8 +196,8 @@ func TestInboundOpensNothingElse(t *testing.T) {
 	s.call("POST", inboundPath, "{}", jsonType, "Authorization: Bearer "+tokens["all"]).problem(401, "unauthorized")
 	s.call("POST", ordersPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}")).problem(401, "unauthorized")
 
-	for i, room := 0, true; room; i++ {
-		_, room = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("unauthenticated caller ", i))
+	for i, capacity := 0, true; capacity; i++ {
+		_, capacity = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("unauthenticated caller ", i))
 	}
 	s.fromGitHub("x", "{}").problem(429, "overloaded")
 	s.call("POST", ordersPath, "{}", jsonType, "Authorization: Bearer "+tokens["producer"]).ok(nil)
@@ -230,14 +230,14 @@ func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
 		bubble.Run(t, name, func(t *testing.T) {
 			s := newSurface(t, limit, func(c *limits) { c.Timeout = time.Minute })
 			s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
-			stranger := bubble.Dial(t, s.serve().Listener.Addr().String())
-			fmt.Fprintf(stranger, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", inboundPath)
+			unauthenticated := bubble.Dial(t, s.serve().Listener.Addr().String())
+			fmt.Fprintf(unauthenticated, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", inboundPath)
 			require.Eventually(t, func() bool { _, bytes := s.api.deps.Ingest.Webhooks.Load(); return bytes > 0 }, time.Minute, time.Millisecond)
 			time.Sleep(uploadGrace)
 
 			s.call("POST", inboundPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}"), "RemoteAddr: 127.0.0.1:1").ok(nil)
 			var status int
-			_, err := fmt.Fscanf(stranger, "HTTP/1.1 %d", &status)
+			_, err := fmt.Fscanf(unauthenticated, "HTTP/1.1 %d", &status)
 			require.NoError(t, err)
 			require.Equal(t, 429, status)
 		})

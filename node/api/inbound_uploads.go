@@ -13,11 +13,11 @@ import (
 	"penstock/node/ingest"
 )
 
-// uploadGrace is the time for which an upload keeps its room in any case.
+// uploadGrace is the time for which an upload keeps its capacity in any case.
 const uploadGrace = 250 * time.Millisecond
 
 // uploads lists the inbound requests whose bodies are still arriving. Nobody has verified them, so a slow one gives
-// way to a newer request. Otherwise a few idle connections would lock out senders that never repeat a webhook.
+// way to a newer request. Otherwise a few idle connections would lock out senders that never retry a webhook.
 type uploads struct {
 	mu  sync.Mutex
 	all []*upload // oldest first
@@ -35,7 +35,7 @@ type upload struct {
 
 // newUpload returns the upload of a request. cancel must end ctx.
 func (l *uploads) newUpload(ctx context.Context, cancel func(), w http.ResponseWriter, address string) *upload {
-	// An upload can wait for its client, for the strangers' share of the CPU, and for a core or room.
+	// An upload can wait for its client, for the unauthenticated callers' quota of the CPU, and for a core or capacity.
 	wake := func() {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // fails only without a connection
 		anonymous.Dismiss(ctx)
@@ -60,9 +60,9 @@ func (u *upload) read(f func() error) error {
 	return err
 }
 
-// makeRoom evicts one upload, and reports whether its room is free. A request waits only for older ones, so this
+// freeCapacity evicts one upload, and reports whether its capacity is free. A request waits only for older ones, so this
 // cannot deadlock.
-func (u *upload) makeRoom(ctx context.Context) bool {
+func (u *upload) freeCapacity(ctx context.Context) bool {
 	victim := u.of.evictFor(u)
 	if victim == nil {
 		return false
@@ -90,7 +90,7 @@ func (l *uploads) evictFor(u *upload) *upload {
 	return victim
 }
 
-// uploadBody is the body of an upload. It evicts older uploads to get room.
+// uploadBody is the body of an upload. It evicts older uploads to get capacity.
 type uploadBody struct {
 	ingest.Body
 	ctx    context.Context
@@ -105,13 +105,14 @@ func (b uploadBody) Read(p []byte) (int, error) {
 	return b.Body.Read(p)
 }
 
-// inflatePrice is the CPU time that a stranger pays for each byte that the node may have to decompress and verify.
+// inflatePrice is the CPU time that an unauthenticated caller pays for each byte that the node may have to decompress and
+// verify.
 const inflatePrice = 8 * time.Nanosecond
 
 // Work implements event.Worker. Only decompression calls it, and no signature has been verified by then.
 func (b uploadBody) Work(n int) error {
 	if n > 0 {
-		cores.Leave(b.ctx) // the strangers' budget may be used up
+		cores.Leave(b.ctx) // the unauthenticated callers' budget may be used up
 		if err := anonymous.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
 			return ingest.ErrNoCapacity
 		}
@@ -122,7 +123,7 @@ func (b uploadBody) Work(n int) error {
 // Grow implements event.Allocator.
 func (b uploadBody) Grow(buffer []byte, size int) ([]byte, error) {
 	grown, err := b.Body.Grow(buffer, size)
-	for err != nil && b.upload.makeRoom(b.ctx) {
+	for err != nil && b.upload.freeCapacity(b.ctx) {
 		grown, err = b.Body.Grow(buffer, size)
 	}
 	return grown, err

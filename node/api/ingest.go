@@ -18,7 +18,7 @@ import (
 // ingestAPI reads the requests of producers, and hands their events to ingest.Service.
 type ingestAPI struct{ *backend }
 
-// ingest accepts all events of a request or none. It answers 200 only after an fsync on a majority (P1).
+// ingest accepts all events of a request or none. It returns 200 only after an fsync on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	a.nameLeader(w.Header())
 	request, err := a.deps.Ingest.Enter(r.Context(), ingest.Producer{Actor: callerOf(r.Context()).Actor, Access: a.deps.Access})
@@ -29,17 +29,17 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	defer request.Leave()
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	answer, prob := a.accept(ctx, w, r, &request)
+	response, prob := a.accept(ctx, w, r, &request)
 	if prob != nil {
 		prob.write(w)
 		return
 	}
-	if len(answer.Events) > 0 { // a large answer keeps its admission until the client has read it
-		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, answer)
+	if len(response.Events) > 0 { // a large response keeps its admission until the client has read it
+		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, response)
 		return
 	}
 	setJSONHeaders(w)
-	_, _ = w.Write(encodeCounts(answer))
+	_, _ = w.Write(encodeCounts(response))
 }
 
 // encodeCounts gives the same text as writeJSON for a result without events, at a fraction of the cost.
@@ -74,7 +74,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err != nil {
 		return nil, a.ingestProblem(err)
 	}
-	return answerOfReceipt(r, receipt), nil
+	return responseOfReceipt(r, receipt), nil
 }
 
 // uploadProblem converts an error from reading a body. It closes the connection instead of reading the rest.
@@ -92,7 +92,7 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 	return eventProblem(err)
 }
 
-func answerOfReceipt(r *http.Request, result ingest.Receipt) *apitype.SendResult {
+func responseOfReceipt(r *http.Request, result ingest.Receipt) *apitype.SendResult {
 	out := &apitype.SendResult{Index: result.Index, Accepted: int(result.Accepted), Duplicates: int(result.Duplicates), Poisoned: int(result.Poisoned)}
 	for _, d := range result.Dups {
 		if d.Conflict {

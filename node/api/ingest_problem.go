@@ -11,7 +11,7 @@ import (
 	"penstock/node/ingest/intake"
 )
 
-// ingestProblems has the answers that follow from the reason alone.
+// ingestProblems has the responses that follow from the reason alone.
 var ingestProblems = map[ingest.Reason]struct {
 	status      int
 	kind, title string

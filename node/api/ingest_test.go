@@ -63,7 +63,7 @@ func TestEveryOutcomeOfAProposalHasItsOwnAnswer(t *testing.T) {
 			}
 			p := s.call("POST", ordersPath, batch("a"), batchType).problem(c.status, c.kind)
 			require.Equal(t, c.committed, p.Committed)
-			for _, change := range []answer{
+			for _, change := range []response{
 				s.call("PUT", "/v1/channels/new", `{"semantics":"at-least-once","order":"none"}`),
 				s.call("DELETE", "/v1/channels/orders", ""),
 			} {
@@ -264,7 +264,7 @@ func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 		s := newSurface(t, func(c *limits) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
 		s.Put(orders())
 		server := s.serve()
-		var slow []<-chan answer
+		var slow []<-chan response
 		for i := range 64 {
 			body := newSlowBody(t, "["+strings.Repeat(" ", i*100))
 			slow = append(slow, post(t, server.URL+ordersPath, body))
@@ -412,8 +412,8 @@ func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
 		require.Contains(t, p.Detail, "billing")
 		require.Equal(t, "no", p.Committed)
 		orders, _ := s.api.deps.Machine.Channel("orders")
-		_, refused := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
-		require.ErrorContains(t, refused, "billing", "a source must wait too")
+		_, rejected := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
+		require.ErrorContains(t, rejected, "billing", "a source must wait too")
 	})
 }
 

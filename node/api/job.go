@@ -17,7 +17,7 @@ import (
 // jobAPI starts, shows and controls replay jobs.
 type jobAPI struct{ *backend }
 
-func (a jobAPI) answer(j *fsm.Job) apitype.Job {
+func (a jobAPI) response(j *fsm.Job) apitype.Job {
 	out := apitype.Job{
 		ID: j.Name(), Kind: jobKind(j.FromLog), Channel: j.Channel, Emitter: j.Emitter, To: j.To, Selection: selectionText(j.JobStart),
 		Actor: j.Actor, State: j.State.String(), Detail: j.Detail, StartedAt: apitype.Timestamp(j.Started),
@@ -39,7 +39,7 @@ func (a jobAPI) list(r *http.Request) (none list[apitype.JobList], _ *problem) {
 	}
 	jobs := a.deps.Machine.Jobs()
 	slices.Reverse(jobs)
-	return listOf(apitype.JobList{Jobs: []apitype.Job{}}, jobs, func(j fsm.Job) apitype.Job { return a.answer(&j) }), nil
+	return listOf(apitype.JobList{Jobs: []apitype.Job{}}, jobs, func(j fsm.Job) apitype.Job { return a.response(&j) }), nil
 }
 
 func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {
@@ -52,7 +52,7 @@ func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {
 	if prob != nil {
 		return apitype.Job{}, prob
 	}
-	out := a.answer(&j)
+	out := a.response(&j)
 	for _, f := range j.Failures {
 		out.Failures = append(out.Failures, apitype.JobFailure{
 			Position: apitype.Position(f.Position), Events: f.Events, Status: int(f.Status), Reason: f.Reason,
@@ -64,7 +64,7 @@ func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {
 	return out, nil
 }
 
-// obstacleWait is short, because the job's progress is useful without an answer from its owner.
+// obstacleWait is short, because the job's progress is useful without a response from its owner.
 const obstacleWait = time.Second
 
 // obstacle asks the job's owner whether the destination holds the job up. It returns "" if not, or if unknown.
@@ -102,28 +102,28 @@ func (a jobAPI) controlRoute(verb string, state command.JobState) route {
 	}
 }
 
-func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], action string, state command.JobState) (none apitype.JobState, _ *problem) {
+func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], actionName string, state command.JobState) (none apitype.JobState, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	req, prob := in.decode()
-	act := actOf(r, action, req.Reason, pathTargets(r)...)
+	action := actionOf(r, actionName, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
 	j, prob := a.find(r.PathValue("id"))
-	answer := apitype.JobState{ID: j.Name(), State: state.String()}
+	response := apitype.JobState{ID: j.Name(), State: state.String()}
 	switch {
 	case prob != nil:
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	case j.State == state:
-		return answer, nil
+		return response, nil
 	case j.State.Final():
-		return none, a.reject(ctx, act, jobConflict("the job is "+j.State.String()))
+		return none, a.reject(ctx, action, jobConflict("the job is "+j.State.String()))
 	}
-	return answer, a.audited(ctx, act, "", func() *problem { return a.commit(ctx, command.JobControl{ID: j.ID, State: state}) })
+	return response, a.audited(ctx, action, "", func() *problem { return a.commit(ctx, command.JobControl{ID: j.ID, State: state}) })
 }
 
 func (a jobAPI) commit(ctx context.Context, c command.Command) *problem {

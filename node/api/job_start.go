@@ -16,9 +16,9 @@ import (
 	"penstock/node/dispatch/job"
 )
 
-type startAnswer = either[apitype.Job, apitype.JobPreview]
+type startResponse = either[apitype.Job, apitype.JobPreview]
 
-func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startAnswer, _ *problem) {
+func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startResponse, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	req, prob := in.decode()
@@ -37,36 +37,36 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startA
 			prob = notAllowed(err)
 		}
 	}
-	act := actOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)
+	action := actionOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)
 	if req.IgnoreFilter { // in the intent, so that the record has it even if its outcome is lost
-		act.Reason = "ignore_filter: " + act.Reason
+		action.Reason = "ignore_filter: " + action.Reason
 	}
 	switch {
 	case prob != nil && req.DryRun:
 		return none, prob
 	case prob != nil:
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	case req.DryRun:
 		return a.dryRun(ctx, &j, a.untouched(ctx, &req))
 	}
 	first, _ := a.preview(ctx, &j, 1) // only for a warning; the owner retries a failed read
 	warnings := append(a.untouched(ctx, &req), a.warnings(&j, first)...)
 	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart), "all"))
-	err := a.deps.Audit.Do(ctx, act, func(intent [16]byte) (string, string) {
+	err := a.deps.Audit.Do(ctx, action, func(intent [16]byte) (string, string) {
 		j.ID = intent
-		j.Actor = act.Actor
+		j.Actor = action.Actor
 		prob = a.commit(ctx, j.JobStart)
 		return outcomeOf(prob, detail)
 	})
 	if err != nil {
-		return none, a.actProblem(err)
+		return none, a.actionProblem(err)
 	}
 	if started, ok := a.deps.Machine.Job(j.ID); ok { // a follower may have only the plan yet
 		j = started
 	}
-	out := a.answer(&j)
+	out := a.response(&j)
 	out.Warnings = warnings
-	return startAnswer{usual: &out}, prob
+	return startResponse{usual: &out}, prob
 }
 
 // plan checks a request against this node's state.
@@ -104,7 +104,7 @@ func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Prev
 	return p, nil
 }
 
-func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (startAnswer, *problem) {
+func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (startResponse, *problem) {
 	p, prob := a.preview(ctx, j, math.MaxUint64)
 	out := apitype.JobPreview{
 		DryRun: true, Complete: p.Complete, Total: j.Total, Selected: p.Selected, Batches: p.Batches, Skipped: p.Skipped,
@@ -113,7 +113,7 @@ func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (star
 	if !p.Complete {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", p.Selected+p.Skipped+p.Gone, j.Total))
 	}
-	return startAnswer{other: &out}, prob
+	return startResponse{other: &out}, prob
 }
 
 // confirmCount applies AtMost to a valid request.

@@ -102,8 +102,8 @@ func TestTheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
 		"/v1/dlq/replay": `{"ids":["` + id + `"],"ignore_filter":true}`,
 		"/v1/jobs":       jobBody(apitype.JobDeadLetters, `"ignore_filter":true`),
 	} {
-		refusal := s.call("POST", path, body, "Authorization: Bearer "+tokens["operator"]).problem(403, "forbidden")
-		require.Contains(t, refusal.Detail, "ignore_filter needs the role consumer")
+		rejection := s.call("POST", path, body, "Authorization: Bearer "+tokens["operator"]).problem(403, "forbidden")
+		require.Contains(t, rejection.Detail, "ignore_filter needs the role consumer")
 	}
 	require.Empty(t, s.Machine.Jobs())
 

@@ -10,9 +10,9 @@ import (
 	"penstock/internal/cores"
 )
 
-// list is an answer of type Out that is encoded while the client reads it. So its size does not matter for the memory.
+// list is a response of type Out that is encoded while the client reads it. So its size does not matter for the memory.
 type list[Out any] struct {
-	frame Out // the answer without items; its JSON must contain [] exactly once
+	frame Out // the response without items; its JSON must contain [] exactly once
 	items iter.Seq[any]
 }
 
@@ -31,17 +31,17 @@ func itself[T any](v T) T { return v }
 
 // listed is typed for a function that returns a list.
 func listed[Out any](handle func(*http.Request) (list[Out], *problem)) handler {
-	return handler{answer: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
-		answer, prob := handle(r)
+	return handler{response: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
+		response, prob := handle(r)
 		if prob != nil {
 			prob.write(w)
 			return
 		}
-		answer.write(r.Context(), w)
+		response.write(r.Context(), w)
 	}}
 }
 
-// write holds answerPart bytes and one item at a time.
+// write holds responsePart bytes and one item at a time.
 func (l list[Out]) write(ctx context.Context, w http.ResponseWriter) {
 	setJSONHeaders(w)
 	frame, _ := json.Marshal(l.frame) // cannot fail for the types of apitype
@@ -57,7 +57,7 @@ func (l list[Out]) write(ctx context.Context, w http.ResponseWriter) {
 			panic(http.ErrAbortHandler)
 		}
 		part.Truncate(part.Len() - 1) // the newline
-		if part.Len() < answerPart {
+		if part.Len() < responsePart {
 			continue
 		}
 		if _, err := w.Write(part.Bytes()); err != nil {

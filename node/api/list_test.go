@@ -87,9 +87,9 @@ func TestALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
 		for path, into := range map[string]any{"/v1/channels/orders/offsets": &offsets, "/v1/channels": &channels, "/v1/audit?limit=300": &trail} {
 			before := liveHeap()
 			c := s.getMetered(path, 0)
-			answer{t: t, code: c.Code, body: c.Body.String()}.ok(into)
-			require.Greater(t, c.Body.Len(), 6*answerPart, path)
-			assert.Less(t, c.heap-before, 5*answerPart, path)
+			response{t: t, code: c.Code, body: c.Body.String()}.ok(into)
+			require.Greater(t, c.Body.Len(), 6*responsePart, path)
+			assert.Less(t, c.heap-before, 5*responsePart, path)
 		}
 		require.Len(t, offsets.Offsets, 3*n)
 		require.Len(t, channels.Channels, n+1)

@@ -62,10 +62,10 @@ func (a clusterAPI) changeMembers(
 	switch {
 	case req.ID == "" || len(req.ID) > 63:
 		return none, badRequest("id: want a node id of 1 to 63 bytes").notCommitted()
-	case len(req.Reason) > maxActReason:
-		return none, badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActReason)).notCommitted()
+	case len(req.Reason) > maxActionReason:
+		return none, badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActionReason)).notCommitted()
 	}
-	if err := a.clusterAct(r, action, req, do); err != nil {
+	if err := a.clusterAction(r, action, req, do); err != nil {
 		return none, a.memberProblem(err, "members not changed")
 	}
 	return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
@@ -77,10 +77,10 @@ func (a clusterAPI) transfer(r *http.Request, in body[apitype.TransferRequest]) 
 	if prob != nil {
 		return none, prob
 	}
-	if len(req.To) > 63 || len(req.Reason) > maxActReason {
-		return none, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActReason)).notCommitted()
+	if len(req.To) > 63 || len(req.Reason) > maxActionReason {
+		return none, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActionReason)).notCommitted()
 	}
-	err := a.clusterAct(r, "cluster.transfer", apitype.MemberRequest{ID: req.To, Reason: req.Reason}, func(ctx context.Context) error {
+	err := a.clusterAction(r, "cluster.transfer", apitype.MemberRequest{ID: req.To, Reason: req.Reason}, func(ctx context.Context) error {
 		return transferTo(ctx, a.deps.Cluster, req.To)
 	})
 	if err != nil {
@@ -96,29 +96,29 @@ func transferTo(ctx context.Context, c Cluster, id string) error {
 	return c.TransferTo(ctx, id)
 }
 
-// clusterAct runs an act between its audit intent and outcome (P9). An act without effect leaves no record.
-func (a clusterAPI) clusterAct(r *http.Request, action string, req apitype.MemberRequest, do func(context.Context) error) error {
+// clusterAction runs an action between its audit intent and outcome (P9). An action without effect leaves no record.
+func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apitype.MemberRequest, do func(context.Context) error) error {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(action, "cluster."), req.ID); noop {
+	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID); noop {
 		return err
 	}
-	act := actOf(r, action, req.Reason)
+	action := actionOf(r, actionName, req.Reason)
 	if req.ID != "" {
-		act.Targets = []string{req.ID}
+		action.Targets = []string{req.ID}
 	}
 	if req.Force {
-		act.Reason = "forced: " + act.Reason
+		action.Reason = "forced: " + action.Reason
 	}
 	var done error
-	err := a.deps.Audit.Do(ctx, act, func([16]byte) (string, string) {
+	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		done = do(ctx)
-		return actResult(done)
+		return actionResult(done)
 	})
 	return errors.Join(err, done)
 }
 
-func actResult(err error) (result, detail string) {
+func actionResult(err error) (result, detail string) {
 	switch {
 	case err == nil:
 		return fsm.AuditSuccess, ""
@@ -137,7 +137,7 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 	p.Committed = "unknown"
 	switch {
 	case errors.Is(err, audit.ErrQuota):
-		return a.actProblem(err)
+		return a.actionProblem(err)
 	case errors.Is(err, peer.ErrForbidden):
 		p = newProblem(http.StatusForbidden, apitype.KindForbidden, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrRefused):

@@ -16,30 +16,30 @@ import (
 // metrics are the API's metrics. Labels come from the route table, status codes and the channels' specs,
 // never from a request.
 type metrics struct {
-	requests *prometheus.CounterVec
-	seconds  *prometheus.HistogramVec
-	refusals *refusals
-	panics   prometheus.Counter
-	series   sync.Map // answerSeries by answerKey, because a lookup by labels costs several times as much
+	requests   *prometheus.CounterVec
+	seconds    *prometheus.HistogramVec
+	rejections *rejections
+	panics     prometheus.Counter
+	series     sync.Map // responseSeries by responseKey, because a lookup by labels costs several times as much
 }
 
-type answerKey struct {
+type responseKey struct {
 	route  string
 	status int
 }
 
-type answerSeries struct {
+type responseSeries struct {
 	requests prometheus.Counter
 	seconds  prometheus.Observer
 }
 
-func (m *metrics) answered(route string, status int, took time.Duration) {
-	found, ok := m.series.Load(answerKey{route, status})
+func (m *metrics) responded(route string, status int, took time.Duration) {
+	found, ok := m.series.Load(responseKey{route, status})
 	if !ok {
-		found = answerSeries{m.requests.WithLabelValues(route, strconv.Itoa(status)), m.seconds.WithLabelValues(route)}
-		m.series.Store(answerKey{route, status}, found)
+		found = responseSeries{m.requests.WithLabelValues(route, strconv.Itoa(status)), m.seconds.WithLabelValues(route)}
+		m.series.Store(responseKey{route, status}, found)
 	}
-	s := found.(answerSeries)
+	s := found.(responseSeries)
 	s.requests.Inc()
 	s.seconds.Observe(took.Seconds())
 }
@@ -54,21 +54,21 @@ func newMetrics(reg prometheus.Registerer, places *cores.Cores, machine *fsm.Mac
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2.5, 12),
 		}, []string{"route"}),
 	}
-	m.refusals = newRefusals(func(channel string) bool { _, ok := machine.Channel(channel); return ok })
+	m.rejections = newRejections(func(channel string) bool { _, ok := machine.Channel(channel); return ok })
 	m.panics = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "penstock_node_panics_total", Help: "Panics in request handlers; any value above 0 is a bug.",
 	})
-	reg.MustRegister(m.requests, m.seconds, m.refusals, m.panics,
+	reg.MustRegister(m.requests, m.seconds, m.rejections, m.panics,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "penstock_node_computing_requests", Help: "Heavy requests that use a core now. Further ones wait for their turn.",
 		}, func() float64 { return float64(places.Busy()) }))
 	return m
 }
 
-// scrapePrice is the CPU time that a stranger pays for reading the metrics.
+// scrapePrice is the CPU time that an unauthenticated caller pays for reading the metrics.
 const scrapePrice = 10 * time.Millisecond
 
-// paidScrape charges strangers for the metrics, which auth.open_metrics lets them read.
+// paidScrape charges unauthenticated callers for the metrics, which auth.open_metrics lets them read.
 func paidScrape(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := anonymous.Spend(r.Context(), scrapePrice); err != nil {

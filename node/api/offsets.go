@@ -11,7 +11,7 @@ import (
 	"penstock/fsm"
 )
 
-func offsetAnswerOf(o event.Offset) apitype.Offset {
+func offsetResponseOf(o event.Offset) apitype.Offset {
 	return apitype.Offset{
 		Source: o.Source, Partition: o.Partition, SourceOffset: apitype.SourceOffset(o.SourceOffset),
 		Hex: hex.EncodeToString(o.SourceOffset.Append(nil)),
@@ -37,11 +37,11 @@ func (a channelAPI) offsets(r *http.Request) (none list[apitype.OffsetList], _ *
 		return none, deleted()
 	}
 	return listOf(apitype.OffsetList{Offsets: []apitype.Offset{}}, rows, func(o fsm.SourceOffset) apitype.Offset {
-		return offsetAnswerOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset})
+		return offsetResponseOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset})
 	}), nil
 }
 
-// offset answers 404 if the source has no offset, so that a client cannot mistake that for offset 0.
+// offset returns 404 if the source has no offset, so that a client cannot mistake that for offset 0.
 func (a channelAPI) offset(r *http.Request) (none apitype.Offset, _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
@@ -64,5 +64,5 @@ func (a channelAPI) offset(r *http.Request) (none apitype.Offset, _ *problem) {
 		return none, newProblem(http.StatusNotFound, apitype.KindNotFound, "no offset",
 			fmt.Sprintf("nothing was committed for source %.128q, partition %.128q", source, partition))
 	}
-	return offsetAnswerOf(event.Offset{Source: source, Partition: partition, SourceOffset: o}), nil
+	return offsetResponseOf(event.Offset{Source: source, Partition: partition, SourceOffset: o}), nil
 }

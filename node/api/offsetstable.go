@@ -19,15 +19,15 @@ func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishReque
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	req, prob := in.decode()
-	act := actOf(r, "offsets.publish", r.URL.Query().Get("reason"))
-	if prob := cmp.Or(prob, checkReason(act.Reason, maxActReason)); prob != nil {
-		return apitype.Published{}, a.reject(ctx, act, prob)
+	action := actionOf(r, "offsets.publish", r.URL.Query().Get("reason"))
+	if prob := cmp.Or(prob, checkReason(action.Reason, maxActionReason)); prob != nil {
+		return apitype.Published{}, a.reject(ctx, action, prob)
 	}
 	if req.TakeOver {
-		act.Name = "offsets.take-over"
+		action.Name = "offsets.take-over"
 	}
 	var res offsets.Result
-	prob = a.audited(ctx, act, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
+	prob = a.audited(ctx, action, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
 		var err error
 		switch res, err = a.deps.Offsets.Publish(ctx, offsets.Request(req)); {
 		case err != nil:

@@ -9,7 +9,8 @@ import (
 	"penstock/docs/reference"
 )
 
-// serveOpenAPI needs no credential, because the document says nothing about this cluster. A stranger pays for its size.
+// serveOpenAPI needs no credential, because the document says nothing about this cluster. An unauthenticated caller pays
+// for its size.
 var serveOpenAPI = paidScrape(func(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/yaml")
 	_, _ = io.WriteString(w, reference.OpenAPI) // an error means that the client is gone

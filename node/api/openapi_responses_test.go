@@ -81,7 +81,7 @@ func allowNulls(schema object) {
 }
 
 // requireDocumented checks the status, the media type and, unless it is large, the body.
-func (a answer) requireDocumented(pattern string) {
+func (a response) requireDocumented(pattern string) {
 	a.t.Helper()
 	media, _, _ := mime.ParseMediaType(a.header.Get("Content-Type"))
 	schema, err := allowedBy(pattern, a.code, media)

@@ -100,10 +100,10 @@ func TestTheResponsesOfANodeWithoutEventsAreInTheDocument(t *testing.T) {
 // A map or an interface would produce an empty schema. Clients cannot import a private type.
 func TestEveryJSONBodyHasASchemaFromAPIType(t *testing.T) {
 	for _, r := range newSurface(t).api.table() {
-		require.NotZero(t, r.handle.answer, "%s declares no response", r.pattern)
+		require.NotZero(t, r.handle.response, "%s declares no response", r.pattern)
 		require.Equal(t, r.body != 0, !reflect.ValueOf(r.handle.request).IsZero(), "%s: a body needs both a limit and a type", r.pattern)
-		require.NotContains(t, r.handle.answer.media, "application/json", "%s: a JSON response needs a type", r.pattern)
-		for _, declared := range []reflect.Type{r.handle.request.json, r.handle.answer.json} {
+		require.NotContains(t, r.handle.response.media, "application/json", "%s: a JSON response needs a type", r.pattern)
+		for _, declared := range []reflect.Type{r.handle.request.json, r.handle.response.json} {
 			if declared == nil || declared == reflect.TypeFor[spec.Channel]() {
 				continue
 			}
@@ -143,7 +143,7 @@ func (d described) operation(t *testing.T, types *schemas, r route) object {
 		responses[strconv.Itoa(status)] = ref("responses", problemName(status))
 		if status < 300 {
 			responses[strconv.Itoa(status)] = object{
-				"description": d.Statuses[status], "headers": headers, "content": types.content(r.handle.answer, op.Response, false),
+				"description": d.Statuses[status], "headers": headers, "content": types.content(r.handle.response, op.Response, false),
 			}
 		}
 	}

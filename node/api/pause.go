@@ -27,22 +27,22 @@ func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], k
 	defer cancel()
 	req, prob := in.decode()
 	channel, name := r.PathValue("channel"), r.PathValue(kind)
-	act := actOf(r, kind+"."+verb, req.Reason, pathTargets(r)...)
+	action := actionOf(r, kind+"."+verb, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {
 		return none, prob
 	}
 	e, prob := a.ownership(kind, channel, name)
 	if prob != nil {
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	}
-	answer := apitype.PauseState{Channel: channel, Emitter: r.PathValue("emitter"), Source: r.PathValue("source"), Paused: paused}
+	response := apitype.PauseState{Channel: channel, Emitter: r.PathValue("emitter"), Source: r.PathValue("source"), Paused: paused}
 	if e.Paused == paused {
-		return answer, nil
+		return response, nil
 	}
-	return answer, a.audited(ctx, act, "", func() *problem {
+	return response, a.audited(ctx, action, "", func() *problem {
 		result, prob := a.commitPlain(ctx, command.EmitterPause{EmitterRef: e.Ref, Paused: paused})
 		if prob == nil && result.Status != command.OK {
 			return noSuch(kind, "the "+kind+" was removed during the request")

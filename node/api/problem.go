@@ -54,13 +54,13 @@ func (p *problem) write(w http.ResponseWriter) {
 	_ = json.NewEncoder(w).Encode(p)
 }
 
-// RejectConnection answers 429 on a connection above the limit, and closes it.
+// RejectConnection returns 429 on a connection above the limit, and closes it.
 func RejectConnection(w http.ResponseWriter) {
 	w.Header().Set("Connection", "close")
 	newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
 }
 
-// RejectHead answers a request that has more than limit of what, and closes the connection.
+// RejectHead responds to a request that has more than limit of what, and closes the connection.
 func RejectHead(w http.ResponseWriter, status int, what string, limit int64) {
 	w.Header().Set("Connection", "close")
 	p := newProblem(status, apitype.KindTooLarge, "too large", fmt.Sprintf("a request may have at most %d %s", limit, what))
@@ -75,7 +75,7 @@ func newEncoder(w io.Writer) *json.Encoder {
 	return e
 }
 
-// All answers share these values, so nothing may change their elements.
+// All responses share these values, so nothing may change their elements.
 var typeJSON, noStore = []string{"application/json"}, []string{"no-store"}
 
 func setJSONHeaders(w http.ResponseWriter) {
@@ -132,7 +132,7 @@ func bodyProblem(err error) *problem {
 	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, titleBrokenBody, err.Error())
 }
 
-// proposeProblem maps a proposal's error to its answer: certainly not committed, or unknown, never in between (P7).
+// proposeProblem maps a proposal's error to its response: certainly not committed, or unknown, never in between (P7).
 func (a *backend) proposeProblem(err error) *problem {
 	var pe *cluster.ProposeError
 	if !errors.As(err, &pe) || pe.Outcome == cluster.Unknown {

@@ -51,7 +51,7 @@ func TestLongHeadersCannotMultiplyASmallBody(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
 		long := strings.Repeat("x", 4096)
-		send := func(lines string) answer {
+		send := func(lines string) response {
 			return s.call("POST", ordersPath, lines, linesType, "Penstock-Source: "+long, "Penstock-Type: "+long)
 		}
 		p := send(strings.Repeat("1\n", 10_000)).problem(413, "too-large")
@@ -97,7 +97,7 @@ func TestRefusalsDoNotEchoLongInput(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	long := strings.Repeat("&", 50_000)
-	for name, got := range map[string]answer{
+	for name, got := range map[string]response{
 		"offset":      s.call("POST", ordersPath+"?source=s&offset="+strings.Repeat("%01", 20_000), "", linesType),
 		"bad value":   s.call("POST", ordersPath, "1", "Ce-Specversion: 1.0", "Ce-"+long+": %ff"),
 		"large value": s.call("POST", ordersPath, "1", "Ce-Specversion: 1.0", "Ce-"+long+": "+long[:5000]),

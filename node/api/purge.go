@@ -18,24 +18,24 @@ const actionPurge = "emitter.purge"
 func (a statusAPI) purgeQueue(r *http.Request, in body[apitype.ReasonRequest]) (none apitype.Purged, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	e, act, prob := a.emitterOfAct(ctx, r, in, actionPurge)
+	e, action, prob := a.emitterOfAction(ctx, r, in, actionPurge)
 	switch {
 	case prob != nil:
 		return none, prob
-	case strings.TrimSpace(act.Reason) == "":
-		return none, a.reject(ctx, act, badRequest("reason: is required, because a purge discards events").notCommitted())
+	case strings.TrimSpace(action.Reason) == "":
+		return none, a.reject(ctx, action, badRequest("reason: is required, because a purge discards events").notCommitted())
 	case e.Spec.Queue == nil:
-		return none, a.reject(ctx, act, newProblem(http.StatusConflict, apitype.KindConflict, "not purged", "only a queue can be purged").notCommitted())
+		return none, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged", "only a queue can be purged").notCommitted())
 	}
-	return a.purge(ctx, act, e)
+	return a.purge(ctx, action, e)
 }
 
 // purge discards the pending events of a queue. e must come from a linearizable read.
-func (a *backend) purge(ctx context.Context, act audit.Action, e fsm.EmitterInfo) (out apitype.Purged, prob *problem) {
+func (a *backend) purge(ctx context.Context, action audit.Action, e fsm.EmitterInfo) (out apitype.Purged, prob *problem) {
 	if e.Pending == 0 {
 		return out, nil
 	}
-	err := a.deps.Audit.Do(ctx, act, func([16]byte) (string, string) {
+	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		var result command.PlainResult
 		result, prob = a.commitPlain(ctx, command.Purge{EmitterRef: e.EmitterRef, Last: e.CutSeq})
 		if prob == nil && result.Status != command.OK {
@@ -45,7 +45,7 @@ func (a *backend) purge(ctx context.Context, act audit.Action, e fsm.EmitterInfo
 		return outcomeOf(prob, "discarded "+words.Count(out.Discarded, "event"))
 	})
 	if err != nil {
-		return out, a.actProblem(err)
+		return out, a.actionProblem(err)
 	}
 	return out, prob
 }

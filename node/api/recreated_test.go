@@ -24,7 +24,7 @@ func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 		s.Put(orders())
 		s.Send("orders", "old")
 		next := s.tail("?from=1").next
-		got := make(chan answer)
+		got := make(chan response)
 		begin := time.Now()
 		go func() { got <- s.get("/v1/channels/orders/events?wait=60s&from=" + next) }()
 		synctest.Wait()
@@ -39,7 +39,7 @@ func TestAWaitEndsWithItsChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
-		got := make(chan answer)
+		got := make(chan response)
 		begin := time.Now()
 		go func() { got <- s.get("/v1/channels/orders/events?wait=60s") }()
 		synctest.Wait()
@@ -57,7 +57,7 @@ func TestAnAnswerNeverMixesTwoChannelsWithOneName(t *testing.T) {
 			s.Put(orders())
 			s.call("POST", ordersPath+"?source=s&offset=7:1", batch("old"), batchType).ok(nil)
 			give := s.busyCores() // the channel is looked up, then the answer waits to be made
-			got := make(chan answer)
+			got := make(chan response)
 			go func() { got <- s.get("/v1/channels/orders" + path) }()
 			synctest.Wait()
 			s.recreate("new")

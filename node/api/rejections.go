@@ -20,7 +20,7 @@ const (
 	fromWebhooks
 )
 
-// The titles of the problems whose kind is too broad for the reason of a refusal.
+// The titles of the problems whose kind is too broad for the reason of a rejection.
 const (
 	titleUnverified = "token not verified"
 	titleSlowBody   = "body too slow"
@@ -36,30 +36,30 @@ const reasonQuota = "quota"
 // unknownChannel is the label for a producer's request to a channel that does not exist. It is not a valid name.
 const unknownChannel = "(unknown)"
 
-// noteRefusal counts the problem with which the request was answered, if any. It logs the refusals of a channel, so
+// noteRejection counts the problem with which the request got a response, if any. It logs the rejections of a channel, so
 // that an operator can find the sender. The log gets no detail, because a detail may quote the payload.
-func (a *API) noteRefusal(w http.ResponseWriter, q *http.Request, r route, c *caller) {
+func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *caller) {
 	recorder := recorderOf(w)
 	if recorder == nil || recorder.problem == nil {
 		return
 	}
-	key := refusal{reason: reasonOf(recorder.problem, q, r.takes)}
+	key := rejection{reason: reasonOf(recorder.problem, q, r.takes)}
 	switch {
 	case key.reason == "":
 		return
 	case key.reason == apitype.KindNoSuchChannel:
 		key.channel = unknownChannel
-	case r.takes != 0 && a.metrics.refusals.exists(c.channel):
+	case r.takes != 0 && a.metrics.rejections.exists(c.channel):
 		key.channel = c.channel
 	}
-	if a.metrics.refusals.count(key) && key.channel != "" && key.reason != reasonChallenge {
+	if a.metrics.rejections.count(key) && key.channel != "" && key.reason != reasonChallenge {
 		a.deps.Logger.Info("events rejected; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
 			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader),
 			"path", fmt.Sprintf("%.128s", q.URL.EscapedPath())) // it has the name of an unknown channel
 	}
 }
 
-// reasonOf returns the label for a problem, or "" if the problem does not count as a refusal.
+// reasonOf returns the label for a problem, or "" if the problem does not count as a rejection.
 func reasonOf(p *problem, q *http.Request, takes senders) string {
 	switch kind := p.kind(); {
 	case takes == fromWebhooks && kind == apitype.KindNoSuchChannel:
@@ -103,37 +103,37 @@ func recorderOf(w http.ResponseWriter) *statusRecorder {
 	}
 }
 
-// refusals counts refused requests. Only an existing channel has series, so a stranger cannot add any. It is
-// safe for concurrent use.
-type refusals struct {
+// rejections counts rejected requests. Only an existing channel has series, so an unauthenticated caller cannot add any.
+// It is safe for concurrent use.
+type rejections struct {
 	exists func(channel string) bool
 
 	mu  sync.Mutex
-	all map[refusal]tally
+	all map[rejection]tally
 }
 
-type refusal struct{ channel, reason string }
+type rejection struct{ channel, reason string }
 
 type tally struct {
 	count  float64
 	logged time.Time
 }
 
-var refusalsDesc = prometheus.NewDesc("penstock_node_rejected_requests_total",
+var rejectionsDesc = prometheus.NewDesc("penstock_node_rejected_requests_total",
 	"Rejected requests. Only requests with events have a channel. docs/reference/metrics.md lists the reasons.",
 	[]string{"channel", "reason"}, nil)
 
-// newRefusals begins with some series at 0, so that a node has the metric before its first refusal.
-func newRefusals(exists func(channel string) bool) *refusals {
-	r := &refusals{exists: exists, all: map[refusal]tally{}}
+// newRejections begins with some series at 0, so that a node has the metric before its first rejection.
+func newRejections(exists func(channel string) bool) *rejections {
+	r := &rejections{exists: exists, all: map[rejection]tally{}}
 	for _, reason := range []string{"unauthorized", "forbidden", reasonQuota, "unverified", "signature", "inbound"} {
-		r.all[refusal{reason: reason}] = tally{}
+		r.all[rejection{reason: reason}] = tally{}
 	}
 	return r
 }
 
-// count adds one refusal. It reports true at most once a minute for each key.
-func (r *refusals) count(key refusal) (log bool) {
+// count adds one rejection. It reports true at most once a minute for each key.
+func (r *rejections) count(key rejection) (log bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.all[key]
@@ -146,16 +146,16 @@ func (r *refusals) count(key refusal) (log bool) {
 }
 
 // Describe implements prometheus.Collector.
-func (r *refusals) Describe(to chan<- *prometheus.Desc) { to <- refusalsDesc }
+func (r *rejections) Describe(to chan<- *prometheus.Desc) { to <- rejectionsDesc }
 
 // Collect implements prometheus.Collector. It forgets deleted channels.
-func (r *refusals) Collect(to chan<- prometheus.Metric) {
+func (r *rejections) Collect(to chan<- prometheus.Metric) {
 	r.mu.Lock()
 	all := maps.Clone(r.all)
 	r.mu.Unlock()
 	for key, t := range all {
 		if key.channel == "" || key.channel == unknownChannel || r.exists(key.channel) {
-			to <- prometheus.MustNewConstMetric(refusalsDesc, prometheus.CounterValue, t.count, key.channel, key.reason)
+			to <- prometheus.MustNewConstMetric(rejectionsDesc, prometheus.CounterValue, t.count, key.channel, key.reason)
 			continue
 		}
 		r.mu.Lock()

@@ -16,7 +16,7 @@ import (
 )
 
 // refused returns the counts above 0, by "CHANNEL REASON".
-func (s *surface) refused() map[string]float64 {
+func (s *surface) rejected() map[string]float64 {
 	families, err := s.api.deps.Gatherer.Gather()
 	require.NoError(s.t, err)
 	counts := map[string]float64{}
@@ -55,12 +55,12 @@ func TestRefusalsAreCountedByChannelAndAStrangerAddsNoSeries(t *testing.T) {
 		require.Equal(t, map[string]float64{
 			" unauthorized": 3, "(unknown) no-such-channel": 3, "orders bad-event": 3, "orders challenge": 1, "orders unauthorized": 1,
 			"orders forbidden": 1, "orders unsupported-media-type": 1, "orders bad-request": 1, "orders signature": 1,
-		}, s.refused())
+		}, s.rejected())
 		require.Equal(t, 1, strings.Count(log.String(), "channel=orders reason=bad-event status=400 actor=all remote=127.0.0.1"), log.String())
 		require.NotRegexp(t, "4111|challenge|channel=none", log.String())
 
 		s.call("DELETE", "/v1/channels/orders", "", all).ok(nil)
-		require.Equal(t, map[string]float64{" unauthorized": 3, "(unknown) no-such-channel": 3}, s.refused())
+		require.Equal(t, map[string]float64{" unauthorized": 3, "(unknown) no-such-channel": 3}, s.rejected())
 	})
 }
 

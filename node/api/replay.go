@@ -25,7 +25,7 @@ const (
 	exportBuffer  = 64 << 10
 )
 
-func checkAct(req apitype.ActionRequest) *problem {
+func checkAction(req apitype.ActionRequest) *problem {
 	if n := len(req.IDs); n == 0 || n > emit.MaxReplayIDs {
 		return badRequest(fmt.Sprintf("ids: got %d, want 1 to %d", n, emit.MaxReplayIDs)).notCommitted()
 	}
@@ -42,15 +42,15 @@ func checkAct(req apitype.ActionRequest) *problem {
 
 func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (apitype.ActionResult, *problem) {
 	req, prob := in.decode()
-	prob = cmp.Or(prob, checkAct(req))
-	act := actOf(r, "dlq.replay", req.Reason, req.IDs...)
+	prob = cmp.Or(prob, checkAction(req))
+	action := actionOf(r, "dlq.replay", req.Reason, req.IDs...)
 	if prob != nil {
-		return apitype.ActionResult{}, a.reject(r.Context(), act, prob)
+		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
 	}
 	var warnings []string
 	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
 		warnings = a.lateLetters(req.IDs)
-		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{
+		return a.deps.DeadLetters.Replay(ctx, action, deadletter.ReplayOptions{
 			Force: req.Force, DryRun: req.DryRun, To: req.To, Copy: req.Copy, IgnoreFilter: req.IgnoreFilter,
 			MayIgnoreFilter: func(channel string) error { return a.mayIgnoreFilter(r, channel) },
 		})
@@ -69,7 +69,7 @@ func (a *backend) mayIgnoreFilter(r *http.Request, channel string) error {
 
 func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) (apitype.ActionResult, *problem) {
 	req, prob := in.decode()
-	prob = cmp.Or(prob, checkAct(req))
+	prob = cmp.Or(prob, checkAction(req))
 	switch {
 	case prob != nil:
 	case req.Reason == "":
@@ -81,11 +81,11 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 	case req.Copy:
 		prob = badRequest("copy: not supported for a discard").notCommitted()
 	}
-	act := actOf(r, "dlq.discard", req.Reason, req.IDs...)
+	action := actionOf(r, "dlq.discard", req.Reason, req.IDs...)
 	if prob != nil {
-		return apitype.ActionResult{}, a.reject(r.Context(), act, prob)
+		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
 	}
-	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, act) })
+	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, action) })
 }
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
@@ -101,7 +101,7 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 		return apitype.ActionResult{}, notAllowed(err)
 	}
 	if err != nil {
-		return apitype.ActionResult{}, a.actProblem(err)
+		return apitype.ActionResult{}, a.actionProblem(err)
 	}
 	out := apitype.ActionResult{RequestID: r.Header.Get(requestHeader), Counts: map[string]int{}}
 	for state, n := range result.Counts {
@@ -168,6 +168,6 @@ func (a deadLetterAPI) auditExport(r *http.Request) *problem {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	v := r.URL.Query()
-	act := actOf(r, "dlq.export", "", fmt.Sprintf("%.63s/%.63s", cmp.Or(v.Get("channel"), "*"), cmp.Or(v.Get("emitter"), "*")))
-	return a.audited(ctx, act, "download started from node "+a.deps.NodeID, func() *problem { return nil })
+	action := actionOf(r, "dlq.export", "", fmt.Sprintf("%.63s/%.63s", cmp.Or(v.Get("channel"), "*"), cmp.Or(v.Get("emitter"), "*")))
+	return a.audited(ctx, action, "download started from node "+a.deps.NodeID, func() *problem { return nil })
 }

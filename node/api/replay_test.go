@@ -16,14 +16,14 @@ import (
 	"penstock/fsm/command"
 )
 
-func (s *surface) post(path, body string) (status int, answer map[string]any) {
+func (s *surface) post(path, body string) (status int, response map[string]any) {
 	a := s.call("POST", path, body)
-	require.NoError(s.t, json.Unmarshal([]byte(a.body), &answer), a.body)
-	return a.code, answer
+	require.NoError(s.t, json.Unmarshal([]byte(a.body), &response), a.body)
+	return a.code, response
 }
 
 // operatorActs returns the paths and bodies of acts that would change something.
-func (s *surface) operatorActs() map[string]string {
+func (s *surface) operatorActions() map[string]string {
 	body := `{"ids":["` + s.DeadLetters("n2", 1)[0] + `"],"reason":"r"}`
 	return map[string]string{"/v1/dlq/replay": body, "/v1/dlq/discard": body, "/v1/emitters/c/e/pause": ""}
 }
@@ -35,7 +35,7 @@ func (s *surface) failProposals(outcome cluster.Outcome, reason cluster.Reason) 
 func TestActOnAStoppingNodeIsAnsweredShuttingDown(t *testing.T) {
 	s := newSurface(t)
 	s.failProposals(cluster.NotCommitted, cluster.ReasonShutdown)
-	for path, body := range s.operatorActs() {
+	for path, body := range s.operatorActions() {
 		for _, s.ReadIndexError = range []error{nil, cluster.ErrClosed} {
 			s.call("POST", path, body).problem(503, "shutting-down")
 		}
@@ -44,7 +44,7 @@ func TestActOnAStoppingNodeIsAnsweredShuttingDown(t *testing.T) {
 
 func TestProblemOfAnActSaysWhetherItWasCommitted(t *testing.T) {
 	s := newSurface(t)
-	for path, body := range s.operatorActs() {
+	for path, body := range s.operatorActions() {
 		s.failProposals(cluster.NotCommitted, cluster.ReasonNoLeader)
 		require.Equal(t, "no", s.call("POST", path, "{").problem(400, "bad-request").Committed)
 		require.Equal(t, "no", s.call("POST", path, body).problem(503, "no-leader").Committed)
@@ -57,7 +57,7 @@ func TestEveryActHonoursTheClientsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.BeforePropose = func(ctx context.Context, _ []byte) error { <-ctx.Done(); return ctx.Err() }
-		for path, body := range s.operatorActs() {
+		for path, body := range s.operatorActions() {
 			start := time.Now()
 			s.call("POST", path+"?timeout=2s", body).problem(504, "unknown-outcome")
 			require.Equal(t, 2*time.Second, time.Since(start), path)

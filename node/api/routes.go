@@ -29,15 +29,16 @@ type route struct {
 	headers []string
 	// body limits the body's size on the wire. 0 means no body, and eventsBody means limits.body_bytes.
 	body int64
-	// change marks a write. A stopping node finishes running writes and refuses new ones.
+	// change marks a write. A stopping node finishes running writes and rejects new ones.
 	change bool
 	// action names the route in the audit record of a 403.
 	action string
-	// takes marks a route that takes events. Its refusals are counted by channel. A route for producers also allows Basic auth.
+	// takes marks a route that takes events. Its rejections are counted by channel. A route for producers also allows
+	// Basic auth.
 	takes senders
 	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool
-	// handle comes from typed or typedBody, unless it writes its own answer.
+	// handle comes from typed or typedBody, unless it writes its own response.
 	handle handler
 }
 
@@ -80,17 +81,17 @@ func (a *API) table() []route {
 	return []route{
 		{pattern: "POST /v1/channels/{channel}/events", need: needProducer, query: q("source", "partition", "offset", "detail", "timeout"),
 			headers: []string{"Idempotency-Key", "Penstock-Key", "Penstock-Source", "Penstock-Type", "traceparent", "tracestate"},
-			body:    eventsBody, change: true, takes: fromProducers, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
+			body:    eventsBody, change: true, takes: fromProducers, handle: handler{serve: ingest.ingest, request: events, response: jsonOf[apitype.SendResult]()}},
 		{pattern: "POST /v1/channels/{channel}/events.json", need: needProducer, query: q("source", "partition", "offset", "detail", "timeout"),
 			headers: []string{"traceparent", "tracestate"},
-			body:    eventsBody, change: true, takes: fromProducers, handle: handler{serve: asBatch(ingest.ingest), request: anything, answer: jsonOf[apitype.SendResult]()}},
+			body:    eventsBody, change: true, takes: fromProducers, handle: handler{serve: asBatch(ingest.ingest), request: anything, response: jsonOf[apitype.SendResult]()}},
 		{pattern: "POST /v1/channels/{channel}/inbound", need: needNothing, // the handler demands a signature
-			body: eventsBody, change: true, takes: fromWebhooks, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
-		{pattern: "GET /v1/channels/{channel}/inbound", need: needNothing, handle: handler{serve: webhooks.probe, answer: media("text/plain")}},
+			body: eventsBody, change: true, takes: fromWebhooks, handle: handler{serve: webhooks.receive, request: anything, response: anything}},
+		{pattern: "GET /v1/channels/{channel}/inbound", need: needNothing, handle: handler{serve: webhooks.probe, response: media("text/plain")}},
 		{pattern: "GET /v1/channels/{channel}/events", need: needConsumer, query: q("from", "since", "limit", "wait"),
-			handle: handler{serve: tail.tail(pageOfLines), answer: lines}},
+			handle: handler{serve: tail.tail(pageOfLines), response: lines}},
 		{pattern: "GET /v1/channels/{channel}/events.json", need: needConsumer, query: q("from", "since", "limit", "wait"),
-			handle: handler{serve: tail.tail(pageAsArray), answer: anything}},
+			handle: handler{serve: tail.tail(pageAsArray), response: anything}},
 		{pattern: "GET /v1/channels/{channel}/events/{position}", need: needViewer, query: q("scan", "stale"),
 			handle: a.paged(typed(channels.eventAt))},
 		{pattern: "GET /v1/channels/{channel}/search", need: needConsumer, handle: a.paged(typed(channels.search)),
@@ -139,16 +140,16 @@ func (a *API) table() []route {
 		{pattern: "POST /v1/cluster/snapshot", need: needAdmin, query: q("timeout"),
 			change: true, action: "cluster.snapshot", handle: typed(nodes.snapshot)},
 		{pattern: "POST /v1/cluster/backup", need: needBackupTaker, query: q("reason"),
-			stream: true, action: "cluster.backup", handle: handler{serve: nodes.backup, answer: media("application/octet-stream")}},
+			stream: true, action: "cluster.backup", handle: handler{serve: nodes.backup, response: media("application/octet-stream")}},
 		{pattern: "PUT /v1/cluster/dedup", need: needOperatorOrAdmin, query: q("reason", "timeout"),
 			body: maxSmallBody, change: true, action: "cluster.dedup", handle: typedBody(nodes.boundDedup)},
 		{pattern: "POST /v1/offsets/publish", need: needAdmin, query: q("reason", "timeout"),
 			body: maxSmallBody, change: true, action: "offsets.publish", handle: typedBody(nodes.publishOffsets)},
 		{pattern: "GET /healthz", need: needNothing, handle: typed(nodes.healthz)},
 		{pattern: "GET /readyz", need: needNothing, handle: typed(nodes.readyz)},
-		{pattern: "GET /openapi.yaml", need: needNothing, handle: handler{serve: serveOpenAPI, answer: media("application/yaml")}},
+		{pattern: "GET /openapi.yaml", need: needNothing, handle: handler{serve: serveOpenAPI, response: media("application/yaml")}},
 		{pattern: "GET /metrics", need: scrapes,
-			handle: handler{serve: paidScrape(metrics.serve), answer: media("text/plain")}},
+			handle: handler{serve: paidScrape(metrics.serve), response: media("text/plain")}},
 		{pattern: "POST /v1/dlq/replay", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.replay", handle: typedBody(letters.replay)},
 		{pattern: "POST /v1/dlq/discard", need: needOperator, query: q("timeout"),
@@ -156,7 +157,7 @@ func (a *API) table() []route {
 		{pattern: "POST /v1/dlq/discard/selected", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.discard", handle: typedBody(letters.discardSelected)},
 		{pattern: "GET /v1/dlq/export", need: needExporter, query: selectorParameters(), stream: true,
-			action: "dlq.export", handle: handler{serve: letters.export, answer: lines}},
+			action: "dlq.export", handle: handler{serve: letters.export, response: lines}},
 		channels.pauseRoute(fsm.KindEmitter, "pause", true),
 		channels.pauseRoute(fsm.KindEmitter, "resume", false),
 		channels.pauseRoute(fsm.KindSource, "pause", true),
@@ -214,8 +215,8 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if route == anyPath || route == "" {
 		route = "other"
 	}
-	a.metrics.answered(route, rec.status, took)
-	a.logAnswer(r, route, rec.status, took)
+	a.metrics.responded(route, rec.status, took)
+	a.logResponse(r, route, rec.status, took)
 }
 
 // dispatch serves the request, and sets r.Pattern.
@@ -238,7 +239,7 @@ func plainID(id string) bool {
 	return id != "" && len(id) <= 128 && !strings.ContainsFunc(id, func(c rune) bool { return c <= ' ' || c > '~' })
 }
 
-// recovered logs, counts and answers a handler's panic, so that a bug does not look like a lost connection.
+// recovered logs, counts and responds to a handler's panic, so that a bug does not look like a lost connection.
 func (a *API) recovered(w http.ResponseWriter, q *http.Request) {
 	p := recover()
 	if p == nil {
@@ -258,10 +259,10 @@ func (a *API) recovered(w http.ResponseWriter, q *http.Request) {
 	prob.write(w)
 }
 
-// logAnswer logs server errors as warnings, and all other answers at debug level.
-func (a *API) logAnswer(q *http.Request, route string, status int, took time.Duration) {
+// logResponse logs server errors as warnings, and all other responses at debug level.
+func (a *API) logResponse(q *http.Request, route string, status int, took time.Duration) {
 	level := slog.LevelDebug
-	if status >= 500 && status != http.StatusServiceUnavailable && a.answers.Allow() {
+	if status >= 500 && status != http.StatusServiceUnavailable && a.responses.Allow() {
 		level = slog.LevelWarn
 	}
 	if !a.deps.Logger.Enabled(q.Context(), level) {
@@ -271,7 +272,7 @@ func (a *API) logAnswer(q *http.Request, route string, status int, took time.Dur
 		"request", q.Header.Get(requestHeader), "remote", q.RemoteAddr)
 }
 
-// noRoute answers 405 if the path exists with another method, and 404 otherwise.
+// noRoute returns 405 if the path exists with another method, and 404 otherwise.
 func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 	probe := &statusProbe{header: make(http.Header)}
 	fallback.ServeHTTP(probe, r)
@@ -283,7 +284,7 @@ func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 	newProblem(http.StatusNotFound, apitype.KindNotFound, "no such route", "see docs/reference/api.md for the routes").notCommitted().write(w)
 }
 
-// statusProbe records an answer's status and headers, and discards its body.
+// statusProbe records a response's status and headers, and discards its body.
 type statusProbe struct {
 	header http.Header
 	status int

@@ -64,7 +64,7 @@ func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 		{errors.New("leadership lost while committing log"), 504, "unknown-outcome", "unknown"},
 	} {
 		s.MemberError = fmt.Errorf("change: %w", c.err)
-		for _, a := range []answer{
+		for _, a := range []response{
 			s.call("POST", "/v1/cluster/members", `{"id":"n3"}`),
 			s.call("DELETE", "/v1/cluster/members/n3", ""),
 			s.call("POST", "/v1/cluster/transfer", "{}"),

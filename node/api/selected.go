@@ -76,12 +76,12 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 		}
 		_, prob = a.localEmitter(req.Channel, req.Emitter)
 	}
-	act := actOf(r, "dlq.discard", req.Reason, req.Channel+"/"+req.Emitter)
+	action := actionOf(r, "dlq.discard", req.Reason, req.Channel+"/"+req.Emitter)
 	switch {
 	case prob != nil && req.DryRun:
 		return none, prob
 	case prob != nil:
-		return none, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, action, prob)
 	}
 	doomed, err := a.deps.Catalog.Doom(ctx, s)
 	if err != nil {
@@ -93,8 +93,8 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 	out, warnings := doomed.Counts, a.leftParked(ctx, s, "discard them with --state parked")
 	if req.DryRun {
 		out.Remaining = 0
-	} else if out, err = a.deps.DeadLetters.DiscardDoomed(ctx, act, cmp.Or(s.String(), "all"), doomed); err != nil {
-		return none, a.actProblem(err)
+	} else if out, err = a.deps.DeadLetters.DiscardDoomed(ctx, action, cmp.Or(s.String(), "all"), doomed); err != nil {
+		return none, a.actionProblem(err)
 	}
 	out.Warnings = warnings
 	return out, nil

@@ -12,11 +12,11 @@ import (
 	"penstock/internal/semaphore"
 )
 
-// A large answer stays in memory until its client has read it. Two rules keep slow readers from using up the
-// memory or locking others out. Each route holds at most maxPages answers, and at most half of them for one
+// A large response stays in memory until its client has read it. Two rules keep slow readers from using up the
+// memory or locking others out. Each route holds at most maxPages responses, and at most half of them for one
 // actor. And while another request needs the slot, a client must read slowPart bytes within slowTime.
 //
-// A route that has once built an answer of more than slowPart in one piece holds only maxLargePages from then on.
+// A route that has once built a response of more than slowPart in one piece holds only maxLargePages from then on.
 const (
 	maxPages      = 32
 	maxLargePages = 4
@@ -26,7 +26,7 @@ const (
 
 func newPageSlots() *semaphore.Fair { return semaphore.NewFair(maxPages, maxPages/2) }
 
-// paged applies these rules to a handler whose answers can be large.
+// paged applies these rules to a handler whose responses can be large.
 func (a *backend) paged(h handler) handler {
 	usual := newPageSlots()
 	few := semaphore.NewFair(maxLargePages, maxLargePages/2)
@@ -54,7 +54,7 @@ func noPageSlot() *problem {
 		"too many responses are waiting for their clients to read them").notCommitted()
 }
 
-// slowReaderGuard aborts an answer if the client reads slowly while needed reports true.
+// slowReaderGuard aborts a response if the client reads slowly while needed reports true.
 type slowReaderGuard struct {
 	http.ResponseWriter
 	needed func() bool  // called from another goroutine
@@ -111,7 +111,7 @@ func (g *slowReaderGuard) writeWatched(p []byte) (int, error) {
 	return g.ResponseWriter.Write(p)
 }
 
-// pageSlot is one request's claim on a slot. enter and leave may be repeated, but not concurrently.
+// pageSlot is one request's claim on a slot. enter and leave may be called again, but not concurrently.
 type pageSlot struct {
 	of    *semaphore.Fair
 	owner string

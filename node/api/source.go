@@ -12,7 +12,7 @@ type Sources interface {
 	Status(ctx context.Context, channel string, consumer bool) []apitype.Source
 }
 
-// sources also answers for a deleted channel, for as long as one of its sources awaits its cleanup.
+// sources also works for a deleted channel, for as long as one of its sources awaits its cleanup.
 func (a channelAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()

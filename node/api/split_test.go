@@ -19,7 +19,7 @@ func splitting(change func(*spec.Channel)) spec.Channel {
 }
 
 // counts returns the events that were accepted, were duplicates, and became poison.
-func (a answer) counts() []int {
+func (a response) counts() []int {
 	var r apitype.SendResult
 	a.ok(&r)
 	return []int{r.Accepted, r.Duplicates, r.Poisoned}

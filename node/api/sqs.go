@@ -35,44 +35,44 @@ type SQSConfig struct {
 type sqsPort struct {
 	*API
 	SQSConfig
-	unread   unreadAnswers
+	unread   unreadResponses
 	verifier sqs.Verifier
 }
 
 // SQS returns the handler of the SQS port.
 func (a *API) SQS(cfg SQSConfig) http.Handler {
-	return &sqsPort{API: a, SQSConfig: cfg, unread: unreadAnswers{byCaller: map[string]int64{}}, verifier: sqs.NewVerifier()}
+	return &sqsPort{API: a, SQSConfig: cfg, unread: unreadResponses{byCaller: map[string]int64{}}, verifier: sqs.NewVerifier()}
 }
 
 // sqsCall is one request to the port. It implements sqs.Engine.
 type sqsCall struct {
 	*sqsPort
-	w           http.ResponseWriter
-	r           *http.Request
-	id          string
-	actor       access.Actor
-	channel     string         // of a send, for the count of refusals
-	send        ingest.Request // zero until Queue has admitted a send
-	answerBytes int64          // counted in unread
+	w             http.ResponseWriter
+	r             *http.Request
+	id            string
+	actor         access.Actor
+	channel       string         // of a send, for the count of rejections
+	send          ingest.Request // zero until Queue has admitted a send
+	responseBytes int64          // counted in unread
 }
 
-// ServeHTTP answers every request that it has begun, also during a drain.
+// ServeHTTP responds to every request that it has begun, also during a drain.
 func (p *sqsPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.drain.handlerBegins()
 	defer p.drain.handlerEnds()
 	defer p.recovered(w, r)
 	start, c := time.Now(), &sqsCall{sqsPort: p, w: w, r: r, id: uuid.NewString()}
-	defer func() { p.unread.add(c.actor.Name, -c.answerBytes) }()
-	var answer sqs.Response
+	defer func() { p.unread.add(c.actor.Name, -c.responseBytes) }()
+	var response sqs.Response
 	if p.drain.enter() {
-		answer = c.serve()
+		response = c.serve()
 	} else {
-		answer.Err = errShuttingDown
+		response.Err = errShuttingDown
 	}
-	status := c.write(answer)
-	route, took := "SQS "+cmp.Or(answer.Action, "other"), time.Since(start)
-	p.metrics.answered(route, status, took)
-	p.logAnswer(r, route, status, took)
+	status := c.write(response)
+	route, took := "SQS "+cmp.Or(response.Action, "other"), time.Since(start)
+	p.metrics.responded(route, status, took)
+	p.logResponse(r, route, status, took)
 }
 
 var errShuttingDown = errors.New("this node is shutting down; try another node")
@@ -108,23 +108,23 @@ func (c *sqsCall) serve() (a sqs.Response) {
 func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	signature, unsigned := sqs.ParseSignature(c.r)
 	var body []byte
-	var held *ingest.Reservation
+	var reserved *ingest.Reservation
 	defer func() {
-		if held != nil {
-			held.Leave()
+		if reserved != nil {
+			reserved.Leave()
 		}
 	}()
 	switch {
 	case !c.deps.Access.Enabled():
 		if c.actor, err = c.deps.Access.Identify(c.r); err == nil {
 			anonymous.MarkAuthenticated(c.r.Context())
-			body, held, err = c.readBody()
+			body, reserved, err = c.readBody()
 		}
 	case unsigned != nil:
 		err = unsigned
 	default:
 		c.actor, err = c.deps.Access.IdentifyKey(c.r, signature.KeyID, func(secret string) (err error) {
-			if body, held, err = c.readBody(); err != nil {
+			if body, reserved, err = c.readBody(); err != nil {
 				return err
 			}
 			return c.verifier.Verify(signature, secret, c.r, body, time.Now())
@@ -153,7 +153,7 @@ func (c *sqsCall) unauthenticated(err error) error {
 		err = sqs.UnknownKey.Errorf("this node's token file has no such access key")
 	}
 	if k := sqs.KindOf(err); k.Status == http.StatusForbidden && k != sqs.Throttled {
-		c.metrics.refusals.count(refusal{reason: apitype.KindUnauthorized})
+		c.metrics.rejections.count(rejection{reason: apitype.KindUnauthorized})
 	}
 	return err
 }
@@ -182,7 +182,7 @@ func (c *sqsCall) onCore(bytes int, work func() (useful bool)) error {
 const smallRequest = 16 << 10
 
 // readBody returns a reservation with a large body, also after an error.
-func (c *sqsCall) readBody() (body []byte, held *ingest.Reservation, err error) {
+func (c *sqsCall) readBody() (body []byte, reserved *ingest.Reservation, err error) {
 	if !hasBody(c.r) {
 		return nil, nil, nil
 	}
@@ -191,26 +191,26 @@ func (c *sqsCall) readBody() (body []byte, held *ingest.Reservation, err error) 
 	if n := c.r.ContentLength; 0 < n && n <= smallRequest {
 		body = make([]byte, n)
 		_, err = io.ReadFull(paced, body)
-	} else if room, ok := c.deps.Ingest.Unverified.Enter(anonymous.Address(c.r.RemoteAddr)); ok {
-		held = &room
-		body, err = event.ReadRaw(held.Body(c.r.Context(), paced), event.Limits{EventBytes: sqs.MaxRequestBytes, BodyBytes: sqs.MaxRequestBytes})
+	} else if reservation, ok := c.deps.Ingest.Unverified.Enter(anonymous.Address(c.r.RemoteAddr)); ok {
+		reserved = &reservation
+		body, err = event.ReadRaw(reserved.Body(c.r.Context(), paced), event.Limits{EventBytes: sqs.MaxRequestBytes, BodyBytes: sqs.MaxRequestBytes})
 	} else {
 		err = ingest.ErrNoCapacity
 	}
 	if err != nil {
-		return nil, held, c.uploadError(err)
+		return nil, reserved, c.uploadError(err)
 	}
-	return body, held, nil
+	return body, reserved, nil
 }
 
-var answerBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+var responseBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // write ignores errors of the connection, because they mean that the client is gone.
 func (c *sqsCall) write(a sqs.Response) (status int) {
-	body, h := answerBuffers.Get().(*bytes.Buffer), c.w.Header()
+	body, h := responseBuffers.Get().(*bytes.Buffer), c.w.Header()
 	a.RequestID = c.id
 	encode := func() bool { status = sqs.Encode(body, h, c.r, a); return true }
-	if c.onCore(int(c.answerBytes), encode) != nil {
+	if c.onCore(int(c.responseBytes), encode) != nil {
 		encode() // the events are leased, so late is better than never
 	}
 	if c.drain.announced.Load() || c.drain.draining() {
@@ -225,7 +225,7 @@ func (c *sqsCall) write(a sqs.Response) (status int) {
 	_, _ = c.w.Write(body.Bytes())
 	body.Reset()
 	if body.Cap() <= cores.Free {
-		answerBuffers.Put(body)
+		responseBuffers.Put(body)
 	}
 	return status
 }

@@ -86,7 +86,7 @@ func rejectionOfProposal(err error) sqsRejection {
 // rejected returns the error for the client, and counts the request if it is a send or lacks a permission.
 func (c *sqsCall) rejected(r sqsRejection, format string, args ...any) error {
 	if r.kind == sqs.Denied || c.channel != "" && r.reason != "" {
-		c.metrics.refusals.count(refusal{c.channel, r.reason})
+		c.metrics.rejections.count(rejection{c.channel, r.reason})
 	}
 	return r.kind.Errorf(format, args...)
 }
@@ -142,9 +142,9 @@ func (c *sqsCall) uploadError(err error) error {
 	return sqs.InvalidValue.Errorf("cannot read the body: %v", err)
 }
 
-// actError converts the failure of an operator's act, such as a purge. The HTTP port's handlers carry these out for both
-// ports, so that they have one audit trail. It returns nil for nil.
-func (c *sqsCall) actError(p *problem) error {
+// actionError converts the failure of an operator's action, such as a purge. The HTTP port's handlers carry these out for
+// both ports, so that they have one audit trail. It returns nil for nil.
+func (c *sqsCall) actionError(p *problem) error {
 	if p == nil {
 		return nil
 	}

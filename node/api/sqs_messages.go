@@ -59,7 +59,7 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	}
 	got, err := c.deps.Queues.Receive(ctx, queueOf(q), queue.Poll{
 		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: lease}, Wait: wait, Within: c.timeout(),
-		Admit: func() error { return cmp.Or(quotaError(c.deps.Access.Charge(c.actor, 0, 0)), c.roomForAnswer()) },
+		Admit: func() error { return cmp.Or(quotaError(c.deps.Access.Charge(c.actor, 0, 0)), c.capacityForResponse()) },
 	})
 	if len(got) == 0 {
 		return nil, c.queueError(q, err)
@@ -135,10 +135,10 @@ func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement)
 	return results, nil
 }
 
-// extensionCredit is how far a caller may be over its quota and still extend a lease. A refusal makes work run twice.
+// extensionCredit is how far a caller may be over its quota and still extend a lease. A rejection makes work run twice.
 const extensionCredit = time.Minute
 
-// chargeExtensions bounds the commits that one handle can cause. A lease ends only once, so that is never refused.
+// chargeExtensions bounds the commits that one handle can cause. A lease ends only once, so that is never rejected.
 func (c *sqsCall) chargeExtensions(all []emit.Settlement) error {
 	if !slices.ContainsFunc(all, func(s emit.Settlement) bool { return !s.Acknowledge && s.Lease > 0 }) {
 		return nil

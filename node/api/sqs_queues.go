@@ -22,7 +22,7 @@ var (
 )
 
 // Queue implements sqs.Directory. Traffic takes this node's state if that has the queue. A caller without the role gets
-// the same answer whether the queue exists or not. A send enters ingest here, as soon as its role is known.
+// the same response whether the queue exists or not. A send enters ingest here, as soon as its role is known.
 func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queue, error) {
 	q, ok := c.localQueue(name)
 	if !ok || use != sqs.ToSend && use != sqs.ToWork {
@@ -38,7 +38,7 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 	}
 	if lacking := c.lacks(use, name, q.Channel.Name); lacking != "" {
 		if use == sqs.ToPurge {
-			c.auditForbidden(ctx, c.act(actionPurge, q.Channel.Name))
+			c.auditForbidden(ctx, c.action(actionPurge, q.Channel.Name))
 		}
 		return q, c.denied(fmt.Errorf("%w: %s needs %s, or there is no queue %s", access.ErrForbidden, c.actor.Name, lacking, name))
 	}
@@ -98,7 +98,7 @@ func (c *sqsCall) Queues(ctx context.Context) (all []sqs.Queue, _ error) {
 	if err := cores.Step(ctx); err != nil {
 		return nil, c.noCore(err)
 	}
-	if err := c.roomForAnswer(); err != nil {
+	if err := c.capacityForResponse(); err != nil {
 		return nil, err
 	}
 	for _, name := range c.deps.Machine.QueueNames() {
@@ -122,22 +122,22 @@ func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (con
 	return peer.WithGrant(ctx, grant), nil
 }
 
-func (c *sqsCall) act(action, target string) audit.Action {
-	return audit.Action{Actor: c.actor.Name, Name: action, Reason: "through the SQS port", RequestID: c.id, Targets: []string{target}}
+func (c *sqsCall) action(actionName, target string) audit.Action {
+	return audit.Action{Actor: c.actor.Name, Name: actionName, Reason: "through the SQS port", RequestID: c.id, Targets: []string{target}}
 }
 
-func (c *sqsCall) auditForbidden(ctx context.Context, act audit.Action) {
+func (c *sqsCall) auditForbidden(ctx context.Context, action audit.Action) {
 	if c.actor.Known() {
-		c.deps.Audit.Reject(ctx, act, "forbidden")
+		c.deps.Audit.Reject(ctx, action, "forbidden")
 	}
 }
 
 // Put implements sqs.Directory.
 func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64) error {
-	act := c.act(audit.ChannelPut, want.Name)
+	action := c.action(audit.ChannelPut, want.Name)
 	ctx, err := c.granted(ctx, needAdmin, "")
 	if err != nil {
-		c.auditForbidden(ctx, act)
+		c.auditForbidden(ctx, action)
 		return sqs.KindOf(err).Errorf("%v to create or change a queue of the channel %s", err, want.Name)
 	}
 	have, _ := c.deps.Machine.Channel(want.Name)
@@ -146,27 +146,27 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64) e
 	}
 	cmd := command.ChannelPut{Spec: want.Canonical(), IfVersion: cmp.Or(version, command.IfAbsent)}
 	if prob := c.requireEnabled(cmd, "queue not created"); prob != nil {
-		return c.actError(prob)
+		return c.actionError(prob)
 	}
-	act.Changes = spec.AuditedChanges(specOf(have), want)
-	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, act, want, false, cmd)
+	action.Changes = spec.AuditedChanges(specOf(have), want)
+	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, action, want, false, cmd)
 	if prob != nil && prob.kind() == apitype.KindPrecondition {
 		return sqs.ErrChanged
 	}
-	return c.actError(prob)
+	return c.actionError(prob)
 }
 
 // Delete implements sqs.Directory.
 func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 	name := q.Channel.Name
-	act := c.act("channel.delete", name)
+	action := c.action("channel.delete", name)
 	ctx, err := c.granted(ctx, needAdmin, "")
 	if err != nil {
-		c.auditForbidden(ctx, act)
+		c.auditForbidden(ctx, action)
 		return err
 	}
-	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, act, &spec.Channel{Name: name}, true, command.ChannelDelete{Name: name, Discard: true})
-	return c.actError(prob)
+	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, action, &spec.Channel{Name: name}, true, command.ChannelDelete{Name: name, Discard: true})
+	return c.actionError(prob)
 }
 
 // Purge implements sqs.Messages.
@@ -176,6 +176,6 @@ func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
 		return err
 	}
 	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
-	_, prob := c.purge(ctx, c.act(actionPurge, e.Channel+"/"+e.Emitter), e)
-	return c.actError(prob)
+	_, prob := c.purge(ctx, c.action(actionPurge, e.Channel+"/"+e.Emitter), e)
+	return c.actionError(prob)
 }

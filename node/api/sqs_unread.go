@@ -7,15 +7,15 @@ import (
 	"penstock/node/sqs"
 )
 
-// unreadAnswers counts the memory of large answers until their clients have read them. The size of a receive is known
-// only after its lease, so a caller over its share is refused before the next one. It is safe for concurrent use.
-type unreadAnswers struct {
+// unreadResponses counts the memory of large responses until their clients have read them. The size of a receive is known
+// only after its lease, so a caller over its quota is rejected before the next one. It is safe for concurrent use.
+type unreadResponses struct {
 	mu       sync.Mutex
 	all      int64
 	byCaller map[string]int64
 }
 
-func (u *unreadAnswers) add(caller string, bytes int64) {
+func (u *unreadResponses) add(caller string, bytes int64) {
 	if bytes == 0 {
 		return
 	}
@@ -27,8 +27,8 @@ func (u *unreadAnswers) add(caller string, bytes int64) {
 	}
 }
 
-// admits always has room for a caller who holds nothing, because the others may have overshot the limit.
-func (u *unreadAnswers) admits(caller string, limit int64) bool {
+// admits always has capacity for a caller who holds nothing, because the others may have overshot the limit.
+func (u *unreadResponses) admits(caller string, limit int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.byCaller[caller] == 0 || fairshare.Use{Limit: limit, Used: u.all, Own: u.byCaller[caller]}.Fits(1)
@@ -36,11 +36,11 @@ func (u *unreadAnswers) admits(caller string, limit int64) bool {
 
 // hold counts memory until the end of the request.
 func (c *sqsCall) hold(bytes int64) {
-	c.answerBytes += bytes
+	c.responseBytes += bytes
 	c.unread.add(c.actor.Name, bytes)
 }
 
-func (c *sqsCall) roomForAnswer() error {
+func (c *sqsCall) capacityForResponse() error {
 	if limit := c.deps.Ingest.Config().InFlightBytes; !c.unread.admits(c.actor.Name, limit) {
 		return sqs.Throttled.Errorf("the responses that %s has not read yet use its quota of limits.in_flight_bytes (%d)", c.actor.Name, limit)
 	}

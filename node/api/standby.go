@@ -14,7 +14,7 @@ import (
 
 const standbyScrapes = 4 // at once
 
-// Standby answers for a node that does not hold the log in the bucket. It serves /healthz, /metrics and
+// Standby responds on behalf of a node that does not hold the log in the bucket. It serves /healthz, /metrics and
 // /openapi.yaml. All other requests get 503, so that clients and load balancers try another address.
 // It is safe for concurrent use.
 type Standby struct {
@@ -33,8 +33,8 @@ func NewStandby(nodeID string, auth *access.Authorizer, openMetrics bool, metric
 	}
 }
 
-// SetActiveNode names the holder in the answers to viewers. own means that it has this node's name and address, so it is an
-// earlier process of this node.
+// SetActiveNode names the active node in the responses to viewers. own means that it has this node's name and address, so
+// it is an earlier process of this node.
 func (s *Standby) SetActiveNode(node, address string, own bool) {
 	text := fmt.Sprintf("this node is a standby; the active node is %s at %s", node, address)
 	if own {
@@ -50,11 +50,11 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/healthz":
 		writeJSON(w, apitype.Health{NodeID: s.nodeID, Status: "ok"})
 	case path == "/readyz":
-		s.refusal(r, apitype.KindNotReady, "not ready").write(w)
+		s.rejection(r, apitype.KindNotReady, "not ready").write(w)
 	case path == "/openapi.yaml":
 		serveOpenAPI(w, r)
 	case path != "/metrics":
-		s.refusal(r, apitype.KindNoLeader, "standby").notCommitted().write(w)
+		s.rejection(r, apitype.KindNoLeader, "standby").notCommitted().write(w)
 	case s.openMetrics || mayView(s.access, r):
 		paidScrape(s.metrics.ServeHTTP)(w, r)
 	default:
@@ -63,7 +63,7 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Standby) refusal(r *http.Request, kind, title string) *problem {
+func (s *Standby) rejection(r *http.Request, kind, title string) *problem {
 	p := newProblem(http.StatusServiceUnavailable, kind, title, "this node is reading the log from the bucket")
 	if waiting := s.waiting.Load(); waiting != nil {
 		p.Standby = s.nodeID

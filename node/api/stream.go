@@ -8,7 +8,7 @@ import (
 // streamCheck is how often a stream checks the client's permission again.
 const streamCheck = time.Second
 
-// streamWriter writes an answer without an overall time limit. The client must read each part within
+// streamWriter writes a response without an overall time limit. The client must read each part within
 // maxTailWrite. The stream ends if the client loses its permission.
 type streamWriter struct {
 	http.ResponseWriter

@@ -68,6 +68,6 @@ func TestRaisedTimeoutExtendsTheWriteDeadline(t *testing.T) {
 		server.Start()
 		s.api.SetTimeout(s.api.timeout() + time.Second)
 		resp, err := bubble.Client(t).Post(server.URL+ordersPath, "application/json", strings.NewReader("1"))
-		answerOf(t, resp, err).ok(nil)
+		responseOf(t, resp, err).ok(nil)
 	})
 }

@@ -45,7 +45,7 @@ const (
 )
 
 // The two forms of a page. Each has a route of its own, because generated clients neither send Accept nor choose a
-// decoder by the answer's type.
+// decoder by the response's type.
 const (
 	pageOfLines = "application/x-ndjson"
 	pageAsArray = "application/json"
@@ -214,7 +214,7 @@ var errDeleted = errors.New("the channel was deleted during the request; retry t
 type inputEndKey struct{}
 
 // WithInputEnd returns the context for a request whose client has stopped sending once input ends. Such a client may
-// have left, or may still read. So it gets its answer, but does not wait for new events.
+// have left, or may still read. So it gets its response, but does not wait for new events.
 func WithInputEnd(ctx, input context.Context) context.Context {
 	return context.WithValue(ctx, inputEndKey{}, input)
 }

@@ -30,7 +30,7 @@ type tailed struct {
 	bytes                int
 }
 
-func (a answer) page() tailed {
+func (a response) page() tailed {
 	a.t.Helper()
 	require.Equal(a.t, 200, a.code, a.body)
 	require.Equal(a.t, "application/x-ndjson", a.header.Get("Content-Type"))
@@ -346,9 +346,9 @@ func TestTailWaitsForTheNextEvent(t *testing.T) {
 
 func TestAWaitEndsInTime(t *testing.T) {
 	for name, end := range map[string]struct {
-		query string
-		act   func(*surface)
-		after time.Duration
+		query  string
+		action func(*surface)
+		after  time.Duration
 	}{
 		"at its end":      {"wait=3s", func(*surface) {}, 3 * time.Second},
 		"at the longest":  {"wait=10h", func(*surface) {}, maxTailWait},
@@ -367,7 +367,7 @@ func TestAWaitEndsInTime(t *testing.T) {
 				begin, got := time.Now(), make(chan tailed)
 				go func() { got <- s.tail(fmt.Sprintf("?from=%d&%s", applied+1, end.query)) }()
 				synctest.Wait()
-				end.act(s)
+				end.action(s)
 				p := <-got
 				require.Empty(t, p.ids)
 				require.NotEmpty(t, p.next)

@@ -33,7 +33,7 @@ func (a Action) CheckChanges() error {
 	return nil
 }
 
-// stored returns the targets of the act's intent.
+// stored returns the targets of the action's intent.
 func (a Action) stored() []string {
 	all := slices.Clone(a.Targets)
 	for text := strings.Join(a.Changes, "\n"); text != ""; {

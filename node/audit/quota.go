@@ -14,16 +14,17 @@ import (
 	"penstock/internal/fairshare"
 )
 
-// The trail has a fixed size and drops its oldest records, so an operator could erase an act by burying it under
-// others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012-the-audit-trail-rejects-floods.md).
+// The trail has a fixed size and drops its oldest records, so an operator could erase an action by burying it under
+// others. The quota prevents that by rejecting actions instead
+// (docs/internals/decisions/0012-the-audit-trail-rejects-floods.md).
 //
 // Records younger than the window are protected. Each caller has one account, and the accounts share the trail by the
 // rule of package fairshare. Usage is read from the replicated trail, so restarts and other nodes do not reset it.
 var (
-	// common is the room for all acts. With adminReserve it leaves a tenth of the trail spare, for outcomes and for other
-	// nodes' intents that this node has not applied yet.
+	// common is the allowance for all actions. With adminReserve it leaves a tenth of the trail spare, for outcomes and
+	// for other nodes' intents that this node has not applied yet.
 	common = usage{records: fsm.MaxAuditRecords * 8 / 10, bytes: fsm.MaxAuditBytes * 8 / 10, open: fsm.MaxOpenIntents * 8 / 10}
-	// adminReserve is the room that only an admin's acts may use.
+	// adminReserve is the allowance that only an admin's actions may use.
 	adminReserve = usage{records: fsm.MaxAuditRecords / 10, bytes: fsm.MaxAuditBytes / 10, open: fsm.MaxOpenIntents / 10}
 )
 
@@ -37,7 +38,7 @@ const (
 // ActionDrop is the action with which a node discards dead letters by itself (overflow: drop_oldest).
 const ActionDrop = "dlq.drop"
 
-// ErrQuota means that the actor has used its share of the audit trail.
+// ErrQuota means that the actor has used its quota of the audit trail.
 var ErrQuota = errors.New("audit quota reached")
 
 type quota struct {
@@ -58,7 +59,7 @@ func (u *usage) add(r *fsm.AuditRecord) {
 	}
 }
 
-// holding is the use of one room, by all accounts and by the account of a new record.
+// holding is the use of one allowance, by all accounts and by the account of a new record.
 type holding struct{ all, own usage }
 
 func (h *holding) add(r *fsm.AuditRecord, own bool) {
@@ -68,10 +69,10 @@ func (h *holding) add(r *fsm.AuditRecord, own bool) {
 	}
 }
 
-func (h holding) fits(room usage, next *fsm.AuditRecord) bool {
-	return fairshare.Use{Limit: room.records, Used: h.all.records, Own: h.own.records}.Fits(1) &&
-		fairshare.Use{Limit: room.bytes, Used: h.all.bytes, Own: h.own.bytes}.Fits(int64(next.Size())) &&
-		fairshare.Use{Limit: room.open, Used: h.all.open, Own: h.own.open}.Fits(1)
+func (h holding) fits(allowance usage, next *fsm.AuditRecord) bool {
+	return fairshare.Use{Limit: allowance.records, Used: h.all.records, Own: h.own.records}.Fits(1) &&
+		fairshare.Use{Limit: allowance.bytes, Used: h.all.bytes, Own: h.own.bytes}.Fits(int64(next.Size())) &&
+		fairshare.Use{Limit: allowance.open, Used: h.all.open, Own: h.own.open}.Fits(1)
 }
 
 // AdminAction reports whether only an admin, or a node that repairs the cluster, may perform the action.
@@ -87,8 +88,8 @@ func AdminAction(action string) bool {
 
 func byAdmin(r *fsm.AuditRecord) bool { return r.Result != fsm.AuditRejected && AdminAction(r.Action) }
 
-// provoked names the account of a record that any producer can cause: a refusal or a drop. It is "" for other records.
-// Each of the two accounts serves the whole cluster, and may use only a quarter of the common room.
+// provoked names the account of a record that any producer can cause: a rejection or a drop. It is "" for other records.
+// Each of the two accounts serves the whole cluster, and may use only a quarter of the common allowance.
 func provoked(r *fsm.AuditRecord) string {
 	switch {
 	case r.Result == fsm.AuditRejected:
@@ -112,12 +113,12 @@ func (q *quota) reserve(next *fsm.AuditRecord) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	window := time.Duration(q.window.Load())
-	acts, admin := q.countLocked(next, window)
-	switch own := acts.own; {
+	actions, admin := q.countLocked(next, window)
+	switch own := actions.own; {
 	case byAdmin(next) && admin.fits(adminReserve, next):
 	case own.open >= maxUnfinished:
 		return fmt.Errorf("%w: %s has %d unfinished actions", ErrQuota, next.Actor, own.open)
-	case !acts.fits(common, next), provoked(next) != "" && (own.records >= common.records/4 || own.bytes >= common.bytes/4):
+	case !actions.fits(common, next), provoked(next) != "" && (own.records >= common.records/4 || own.bytes >= common.bytes/4):
 		return fmt.Errorf("%w: the account of %s has reached its quota of the audit trail, %d records of %d bytes within limits.audit_window (%s); "+
 			"wait, ask another operator, or lower that window", ErrQuota, cmp.Or(provoked(next), next.Actor), own.records, own.bytes, window)
 	}
@@ -125,13 +126,13 @@ func (q *quota) reserve(next *fsm.AuditRecord) error {
 	return nil
 }
 
-// countLocked returns the use of the common room and of the admins' reserve. An admin's acts fill the reserve first.
-func (q *quota) countLocked(next *fsm.AuditRecord, window time.Duration) (acts, admin holding) {
+// countLocked returns the use of the common allowance and of the admins' reserve. An admin's actions fill the reserve first.
+func (q *quota) countLocked(next *fsm.AuditRecord, window time.Duration) (actions, admin holding) {
 	count := func(r *fsm.AuditRecord) {
 		if !r.Open && next.At-r.At >= int64(window) {
 			return
 		}
-		acts.add(r, chargedWith(next, r))
+		actions.add(r, chargedWith(next, r))
 		if byAdmin(r) {
 			admin.add(r, chargedWith(next, r))
 		}
@@ -144,10 +145,10 @@ func (q *quota) countLocked(next *fsm.AuditRecord, window time.Duration) (acts, 
 	for _, r := range q.pending {
 		count(r)
 	}
-	acts.all.records -= min(admin.all.records, adminReserve.records)
-	acts.all.bytes -= min(admin.all.bytes, adminReserve.bytes)
-	acts.all.open -= min(admin.all.open, adminReserve.open)
-	return acts, admin
+	actions.all.records -= min(admin.all.records, adminReserve.records)
+	actions.all.bytes -= min(admin.all.bytes, adminReserve.bytes)
+	actions.all.open -= min(admin.all.open, adminReserve.open)
+	return actions, admin
 }
 
 // cancel releases the charge for an intent that was certainly not committed.

@@ -29,14 +29,14 @@ func newTrail(b *testbed.Bed) *Trail { return New(b, b.Machine, day, slog.New(sl
 func succeed([16]byte) (result, detail string) { return fsm.AuditSuccess, "" }
 
 // largeAct takes about 100 KB of the trail.
-func largeAct(actor string) Action {
+func largeAction(actor string) Action {
 	return Action{Actor: actor, Name: "dlq.replay", Targets: slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)}
 }
 
 // flood repeats the act on each node in turn until the quota refuses it, and returns how often it succeeded.
-func flood(t *testing.T, act Action, nodes ...*Trail) int {
+func flood(t *testing.T, action Action, nodes ...*Trail) int {
 	for n := range 200 {
-		if err := nodes[n%len(nodes)].Do(t.Context(), act, succeed); err != nil {
+		if err := nodes[n%len(nodes)].Do(t.Context(), action, succeed); err != nil {
 			require.ErrorIs(t, err, ErrQuota)
 			return n
 		}
@@ -49,21 +49,21 @@ func TestNoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
 	b := testbed.New(t)
 	n1, n2 := newTrail(b), newTrail(b)
 	require.NoError(t, n1.Do(t.Context(), Action{Actor: "eve", Name: "dlq.replay", Reason: "evil deed"}, succeed))
-	require.Greater(t, flood(t, largeAct("eve"), n1, n2), 60)
+	require.Greater(t, flood(t, largeAction("eve"), n1, n2), 60)
 	last := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0]
 	require.Equal(t, fsm.AuditRejected, last.Result, "the rejection is on record")
-	require.Zero(t, flood(t, largeAct("eve"), newTrail(b)), "a restart does not reset the quota")
+	require.Zero(t, flood(t, largeAction("eve"), newTrail(b)), "a restart does not reset the quota")
 	require.NoError(t, n1.Do(t.Context(), Action{Actor: "eve", Name: "cluster.remove"}, succeed), "the admins' reserve")
-	require.Positive(t, flood(t, largeAct("ada"), n1), "another actor")
+	require.Positive(t, flood(t, largeAction("ada"), n1), "another actor")
 	for i := range 30 {
-		flood(t, largeAct(fmt.Sprint(i)), n1, n2)
+		flood(t, largeAction(fmt.Sprint(i)), n1, n2)
 	}
 	require.Equal(t, "evil deed", b.Machine.Audit(fsm.AuditQuery{})[0].Reason)
 
 	b.Advance(day)
-	require.Greater(t, flood(t, largeAct("eve"), n1), 60, "the window has passed")
+	require.Greater(t, flood(t, largeAction("eve"), n1), 60, "the window has passed")
 	n1.SetWindow(0)
-	require.NoError(t, n1.Do(t.Context(), largeAct("eve"), succeed))
+	require.NoError(t, n1.Do(t.Context(), largeAction("eve"), succeed))
 }
 
 // write commits n small records, as if each had passed the quota.
@@ -80,10 +80,10 @@ func TestNoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	for _, actor := range []string{"eve", "mallory"} {
-		for _, action := range []string{"dlq.replay", "emitter.pause", "source.pause", "job.pause", "cluster.dedup"} {
-			act := largeAct(actor)
-			act.Name = action
-			require.Equal(t, action == "dlq.replay", flood(t, act, trail) > 0, "a caller has one account, %s", action)
+		for _, actionName := range []string{"dlq.replay", "emitter.pause", "source.pause", "job.pause", "cluster.dedup"} {
+			action := largeAction(actor)
+			action.Name = actionName
+			require.Equal(t, actionName == "dlq.replay", flood(t, action, trail) > 0, "a caller has one account, %s", actionName)
 		}
 	}
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "emitter.pause"}, succeed), "a third operator")
@@ -133,15 +133,15 @@ func TestRefusalsOfManyActorsShareOneAccount(t *testing.T) {
 func TestIntentsWithAnUnknownResultAreCharged(t *testing.T) {
 	for outcome, want := range map[cluster.Outcome]error{cluster.Unknown: ErrQuota, cluster.NotCommitted: nil} {
 		b := testbed.New(t)
-		trail, act := newTrail(b), Action{Actor: "eve", Name: "emitter.pause"}
+		trail, action := newTrail(b), Action{Actor: "eve", Name: "emitter.pause"}
 		b.BeforePropose = func(context.Context, []byte) error { return &cluster.ProposeError{Outcome: outcome} }
 		for range maxUnfinished {
-			require.ErrorIs(t, trail.Do(t.Context(), act, succeed), ErrNoIntent)
+			require.ErrorIs(t, trail.Do(t.Context(), action, succeed), ErrNoIntent)
 		}
 		b.BeforePropose = nil
-		require.ErrorIs(t, trail.Do(t.Context(), act, succeed), want)
+		require.ErrorIs(t, trail.Do(t.Context(), action, succeed), want)
 		b.Advance(pendingLife)
-		require.NoError(t, trail.Do(t.Context(), act, succeed))
+		require.NoError(t, trail.Do(t.Context(), action, succeed))
 	}
 }
 

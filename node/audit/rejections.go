@@ -7,40 +7,40 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The first refusalsAtOnce refusals of an actor and action are all recorded. After that the interval between
+// The first rejectionsAtOnce rejections of an actor and action are all recorded. After that the interval between
 // records doubles each time, so even a long flood recorded few records.
 const (
-	refusalsAtOnce   = 5
-	refusalsApart    = time.Minute
-	refusalsApartMax = 24 * time.Hour
-	maxRefusalKinds  = 4096
+	rejectionsAtOnce   = 5
+	rejectionsApart    = time.Minute
+	rejectionsApartMax = 24 * time.Hour
+	maxRejectionKinds  = 4096
 )
 
-// refusals decides which refused acts get a record.
-type refusals struct {
+// rejections decides which rejected actions get a record.
+type rejections struct {
 	mu    sync.Mutex
-	kinds map[refusalKind]*refused
+	kinds map[rejectionKind]*rejected
 	all   *rate.Limiter
 }
 
-type refusalKind struct{ actor, action string }
+type rejectionKind struct{ actor, action string }
 
-// refused tracks the refusals of one actor and action.
-type refused struct {
-	records, skipped int // records written; refusals since the last record
+// rejected tracks the rejections of one actor and action.
+type rejected struct {
+	records, skipped int // records written; rejections since the last record
 	last, next       time.Time
 	apart            time.Duration
 }
 
-func newRefusals() *refusals {
-	return &refusals{kinds: map[refusalKind]*refused{}, all: rate.NewLimiter(rate.Every(10*time.Second), 100)}
+func newRejections() *rejections {
+	return &rejections{kinds: map[rejectionKind]*rejected{}, all: rate.NewLimiter(rate.Every(10*time.Second), 100)}
 }
 
-// record reports whether a refusal gets a record, and how many were skipped since the previous one.
-func (r *refusals) record(actor, action string, now time.Time) (recorded bool, skipped int) {
+// record reports whether a rejection gets a record, and how many were skipped since the previous one.
+func (r *rejections) record(actor, action string, now time.Time) (recorded bool, skipped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	k := r.kindLocked(refusalKind{actor, action}, now)
+	k := r.kindLocked(rejectionKind{actor, action}, now)
 	if k == nil {
 		return false, 0
 	}
@@ -49,8 +49,8 @@ func (r *refusals) record(actor, action string, now time.Time) (recorded bool, s
 		k.skipped++
 		return false, 0
 	}
-	if k.records++; k.records >= refusalsAtOnce {
-		k.apart = min(max(2*k.apart, refusalsApart), refusalsApartMax)
+	if k.records++; k.records >= rejectionsAtOnce {
+		k.apart = min(max(2*k.apart, rejectionsApart), rejectionsApartMax)
 		k.next = now.Add(k.apart)
 	}
 	skipped, k.skipped = k.skipped, 0
@@ -58,22 +58,22 @@ func (r *refusals) record(actor, action string, now time.Time) (recorded bool, s
 }
 
 // kindLocked returns the state for key, or nil if the map is full. The state is reset after a quiet day.
-func (r *refusals) kindLocked(key refusalKind, now time.Time) *refused {
+func (r *rejections) kindLocked(key rejectionKind, now time.Time) *rejected {
 	k := r.kinds[key]
-	if k != nil && now.Sub(k.last) < refusalsApartMax {
+	if k != nil && now.Sub(k.last) < rejectionsApartMax {
 		return k
 	}
-	if k == nil && len(r.kinds) >= maxRefusalKinds {
+	if k == nil && len(r.kinds) >= maxRejectionKinds {
 		for other, of := range r.kinds {
-			if now.Sub(of.last) >= refusalsApartMax {
+			if now.Sub(of.last) >= rejectionsApartMax {
 				delete(r.kinds, other)
 			}
 		}
-		if len(r.kinds) >= maxRefusalKinds {
+		if len(r.kinds) >= maxRejectionKinds {
 			return nil
 		}
 	}
-	k = &refused{}
+	k = &rejected{}
 	r.kinds[key] = k
 	return k
 }

@@ -14,7 +14,7 @@ import (
 
 // A month of refusals on every action must use only a small part of the trail's 10,000 records.
 func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
-	r, now, records, counted := newRefusals(), time.Unix(1e9, 0), 0, 0
+	r, now, records, counted := newRejections(), time.Unix(1e9, 0), 0, 0
 	const hours = 24 * 30
 	for range hours * 60 * 6 { // every ten seconds of a month
 		now = now.Add(10 * time.Second)
@@ -32,10 +32,10 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 	leaves, without := r.record("viewer", "1", now.Add(25*time.Hour))
 	require.True(t, leaves, "the count resets after a quiet day")
 	require.Zero(t, without)
-	for i := range 2 * maxRefusalKinds {
+	for i := range 2 * maxRejectionKinds {
 		r.record(fmt.Sprint(i), "1", now)
 	}
-	require.LessOrEqual(t, len(r.kinds), maxRefusalKinds)
+	require.LessOrEqual(t, len(r.kinds), maxRejectionKinds)
 }
 
 func TestOneRecordCountsManyRefusals(t *testing.T) {
@@ -47,10 +47,10 @@ func TestOneRecordCountsManyRefusals(t *testing.T) {
 		s.Reject(ctx, Action{Actor: "viewer", Name: "cluster.remove"}, "forbidden")
 	}
 	trail := w.Machine.Audit(fsm.AuditQuery{Limit: 1000})
-	require.Len(t, trail, 1+refusalsAtOnce)
+	require.Len(t, trail, 1+rejectionsAtOnce)
 	require.Equal(t, "admin", trail[0].Actor)
 
-	kind := s.refusals.kinds[refusalKind{"viewer", "cluster.remove"}]
+	kind := s.rejections.kinds[rejectionKind{"viewer", "cluster.remove"}]
 	kind.next = time.Now()
 	s.Reject(ctx, Action{Actor: "viewer", Name: "cluster.remove"}, "forbidden")
 	trail = w.Machine.Audit(fsm.AuditQuery{Limit: 1000})

@@ -1,6 +1,6 @@
-// Package audit writes the audit trail: the replicated record of operators' acts.
+// Package audit writes the audit trail: the replicated record of operators' actions.
 //
-// Every act has two entries in the log. The intent is committed before the act starts, and the outcome after it
+// Every action has two entries in the log. The intent is committed before the action starts, and the outcome after it
 // ends (P9, I9). If the node dies in between, the state machine closes the intent as unknown. A Mirror copies the
 // records to a local file. The records themselves are kept by package fsm, and HTTP is left to node/api.
 package audit
@@ -29,7 +29,7 @@ const outcomeWait = 10 * time.Second
 // MaxTargets is the number of targets that a record should list at most.
 const MaxTargets = 50
 
-// ErrNoIntent means that an act did not start, because its intent was not committed (P9).
+// ErrNoIntent means that an action did not start, because its intent was not committed (P9).
 var ErrNoIntent = errors.New("nothing was done because the audit intent was not committed")
 
 // Cluster commits commands and provides the cluster's time.
@@ -48,16 +48,16 @@ type Action struct {
 
 // Trail commits intents and outcomes. It is safe for concurrent use.
 type Trail struct {
-	cluster  Cluster
-	log      *slog.Logger
-	refusals *refusals
-	quota    *quota
+	cluster    Cluster
+	log        *slog.Logger
+	rejections *rejections
+	quota      *quota
 }
 
-// New returns a Trail that refuses acts rather than push a record younger than window out of m.
+// New returns a Trail that rejects actions rather than push a record younger than window out of m.
 func New(c Cluster, m *fsm.Machine, window time.Duration, log *slog.Logger) *Trail {
 	q := &quota{machine: m, pending: map[[16]byte]*fsm.AuditRecord{}}
-	t := &Trail{cluster: c, log: log, refusals: newRefusals(), quota: q}
+	t := &Trail{cluster: c, log: log, rejections: newRejections(), quota: q}
 	t.SetWindow(window)
 	return t
 }
@@ -67,10 +67,10 @@ func (t *Trail) SetWindow(d time.Duration) { t.quota.window.Store(int64(d)) }
 
 // Do commits the intent, calls do with the intent's id, and commits the result, one of the fsm.Audit constants.
 // Every error wraps ErrNoIntent and means that do was not called.
-func (t *Trail) Do(ctx context.Context, act Action, do func(intent [16]byte) (result, detail string)) error {
-	id, err := t.commitIntent(ctx, act, "")
+func (t *Trail) Do(ctx context.Context, action Action, do func(intent [16]byte) (result, detail string)) error {
+	id, err := t.commitIntent(ctx, action, "")
 	if errors.Is(err, ErrQuota) {
-		t.Reject(ctx, act, ErrQuota.Error())
+		t.Reject(ctx, action, ErrQuota.Error())
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoIntent, err)
@@ -81,28 +81,28 @@ func (t *Trail) Do(ctx context.Context, act Action, do func(intent [16]byte) (re
 	return nil
 }
 
-// Reject records an act that was refused before it started. Repeated refusals share one record with their count.
-func (t *Trail) Reject(ctx context.Context, act Action, why string) {
-	record, skipped := t.refusals.record(act.Actor, act.Name, time.Now())
+// Reject records an action that was rejected before it started. Duplicate rejections share one record with their count.
+func (t *Trail) Reject(ctx context.Context, action Action, why string) {
+	record, skipped := t.rejections.record(action.Actor, action.Name, time.Now())
 	if !record {
-		t.log.Debug("duplicate rejection gets no audit record", "action", act.Name, "actor", act.Actor, "why", why)
+		t.log.Debug("duplicate rejection gets no audit record", "action", action.Name, "actor", action.Actor, "why", why)
 		return
 	}
 	if skipped > 0 {
 		why = fmt.Sprintf("%s (and %d more of this actor and action on this node since the last record)", why, skipped)
 	}
 	// The request was not validated, so its strings may have any length.
-	act.Reason = fmt.Sprintf("%.1024s", act.Reason)
-	act.Changes = nil
-	act.Targets = slices.Clone(act.Targets[:min(len(act.Targets), MaxTargets)])
-	for i, target := range act.Targets {
-		act.Targets[i] = fmt.Sprintf("%.128s", target)
+	action.Reason = fmt.Sprintf("%.1024s", action.Reason)
+	action.Changes = nil
+	action.Targets = slices.Clone(action.Targets[:min(len(action.Targets), MaxTargets)])
+	for i, target := range action.Targets {
+		action.Targets[i] = fmt.Sprintf("%.128s", target)
 	}
 	ctx, cancel := detach(ctx)
 	defer cancel()
-	id, err := t.commitIntent(ctx, act, fsm.AuditRejected)
+	id, err := t.commitIntent(ctx, action, fsm.AuditRejected)
 	if err != nil {
-		t.log.Warn("cannot record a rejected action", "action", act.Name, "actor", act.Actor, "why", why, "error", err)
+		t.log.Warn("cannot record a rejected action", "action", action.Name, "actor", action.Actor, "why", why, "error", err)
 		return
 	}
 	t.commitOutcome(ctx, id, fsm.AuditRejected, why)
@@ -115,16 +115,16 @@ func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 // commitIntent reserves quota and commits the intent. result is the outcome if it is known in advance.
-func (t *Trail) commitIntent(ctx context.Context, act Action, result string) ([16]byte, error) {
-	id, targets := [16]byte(uuid.New()), act.stored()
+func (t *Trail) commitIntent(ctx context.Context, action Action, result string) ([16]byte, error) {
+	id, targets := [16]byte(uuid.New()), action.stored()
 	if err := t.quota.reserve(&fsm.AuditRecord{
-		ID: id, Actor: act.Actor, Action: act.Name, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
+		ID: id, Actor: action.Actor, Action: action.Name, Reason: action.Reason, RequestID: action.RequestID, Targets: targets,
 		At: t.cluster.Now().UnixNano(), Open: true, Result: result,
 	}); err != nil {
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonOverloaded, Err: err}
 	}
 	res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditIntent{
-		ID: id, Actor: act.Actor, Action: act.Name, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
+		ID: id, Actor: action.Actor, Action: action.Name, Reason: action.Reason, RequestID: action.RequestID, Targets: targets,
 	})
 	if err != nil {
 		if pe, ok := errors.AsType[*cluster.ProposeError](err); ok && pe.Outcome != cluster.Unknown {
@@ -141,8 +141,8 @@ func (t *Trail) commitIntent(ctx context.Context, act Action, result string) ([1
 		err := fmt.Errorf("audit intent rejected: %s: %s", res.Status, res.Message)
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: reason, Err: err}
 	}
-	t.log.Info("action started", "action", act.Name, "actor", act.Actor, "intent", hex.EncodeToString(id[:]),
-		"request", act.RequestID, "ids", act.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(act.Changes, "; ")))
+	t.log.Info("action started", "action", action.Name, "actor", action.Actor, "intent", hex.EncodeToString(id[:]),
+		"request", action.RequestID, "ids", action.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(action.Changes, "; ")))
 	return id, nil
 }
 

@@ -27,33 +27,33 @@ func newest(b *testbed.Bed) apitype.AuditRecord {
 }
 
 func TestAnActIsOnRecordInFullBeforeItStarts(t *testing.T) {
-	for _, action := range []string{ChannelPut, ConnectorCheck, "dlq.replay"} {
+	for _, actionName := range []string{ChannelPut, ConnectorCheck, "dlq.replay"} {
 		b := testbed.New(t)
-		act := Action{Actor: "ada", Name: action, Reason: "why", RequestID: "r1", Targets: []string{"a", "b"}}
-		if action != "dlq.replay" {
-			act.Targets, act.Changes = []string{"a"}, []string{"x" + strings.Repeat("é", 2*pieceBytes), "last"}
+		action := Action{Actor: "ada", Name: actionName, Reason: "why", RequestID: "r1", Targets: []string{"a", "b"}}
+		if actionName != "dlq.replay" {
+			action.Targets, action.Changes = []string{"a"}, []string{"x" + strings.Repeat("é", 2*pieceBytes), "last"}
 		}
 		var want apitype.AuditRecord
-		require.NoError(t, newTrail(b).Do(t.Context(), act, func(id [16]byte) (string, string) {
+		require.NoError(t, newTrail(b).Do(t.Context(), action, func(id [16]byte) (string, string) {
 			want = apitype.AuditRecord{
 				Seq: 1, ID: hex.EncodeToString(id[:]), At: apitype.Timestamp(b.Now().UnixNano()), Open: true,
-				Actor: "ada", Action: action, Reason: "why", RequestID: "r1", IDs: act.Targets, Changes: act.Changes,
+				Actor: "ada", Action: actionName, Reason: "why", RequestID: "r1", IDs: action.Targets, Changes: action.Changes,
 			}
 			require.Equal(t, want, newest(b))
 			return fsm.AuditFailure, "detail"
 		}))
 		want.Open, want.Result, want.Detail, want.ClosedAt = false, fsm.AuditFailure, "detail", apitype.Timestamp(b.Now().UnixNano())
 		require.Equal(t, want, newest(b))
-		require.False(t, slices.ContainsFunc(act.stored(), func(piece string) bool { return !utf8.ValidString(piece) }))
+		require.False(t, slices.ContainsFunc(action.stored(), func(piece string) bool { return !utf8.ValidString(piece) }))
 	}
 }
 
 func TestChangesAreKeptWholeOrRefused(t *testing.T) {
 	for _, size := range []int{1, maxChangeBytes - 1} {
-		b, act := testbed.New(t), Action{Actor: "ada", Name: ChannelPut, Targets: []string{"a"}, Changes: []string{strings.Repeat("x", size)}}
-		require.NoError(t, act.CheckChanges())
-		require.NoError(t, newTrail(b).Do(t.Context(), act, succeed))
-		require.True(t, slices.Equal(act.Changes, newest(b).Changes))
+		b, action := testbed.New(t), Action{Actor: "ada", Name: ChannelPut, Targets: []string{"a"}, Changes: []string{strings.Repeat("x", size)}}
+		require.NoError(t, action.CheckChanges())
+		require.NoError(t, newTrail(b).Do(t.Context(), action, succeed))
+		require.True(t, slices.Equal(action.Changes, newest(b).Changes))
 	}
 	require.Error(t, Action{Changes: []string{strings.Repeat("x", maxChangeBytes-1), ""}}.CheckChanges())
 }
@@ -113,11 +113,11 @@ func TestAnActThatPanicsIsRecordedAsUnknown(t *testing.T) {
 }
 
 func TestARefusedCallerCannotMakeItsRecordLarge(t *testing.T) {
-	b, act := testbed.New(t), largeAct("eve")
-	act.Reason, act.Changes = strings.Repeat("r", 5000), []string{"change"}
-	newTrail(b).Reject(t.Context(), act, "forbidden")
+	b, action := testbed.New(t), largeAction("eve")
+	action.Reason, action.Changes = strings.Repeat("r", 5000), []string{"change"}
+	newTrail(b).Reject(t.Context(), action, "forbidden")
 	require.Equal(t, slices.Repeat([]string{strings.Repeat("x", 128)}, MaxTargets), newest(b).IDs)
-	require.Equal(t, largeAct("eve").Targets, act.Targets)
+	require.Equal(t, largeAction("eve").Targets, action.Targets)
 }
 
 func TestOnlyTheActsOfAnAdminMayUseTheAdminsReserve(t *testing.T) {
@@ -141,24 +141,24 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 		age     time.Duration
 		records int64
 	}{{0, 2}, {day - 1, 2}, {day, 1}} {
-		acts, _ := trail.quota.countLocked(&fsm.AuditRecord{Actor: "ada", At: closed + int64(c.age)}, day)
-		require.Equal(t, []int64{c.records, c.records, 1}, []int64{acts.all.records, acts.own.records, acts.own.open}, c.age)
+		actions, _ := trail.quota.countLocked(&fsm.AuditRecord{Actor: "ada", At: closed + int64(c.age)}, day)
+		require.Equal(t, []int64{c.records, c.records, 1}, []int64{actions.all.records, actions.own.records, actions.own.open}, c.age)
 	}
 }
 
 func TestLargeDropsTakeOnlyAQuarterOfTheRoom(t *testing.T) {
-	act := largeAct("node:n1")
-	act.Name = ActionDrop
-	require.InDelta(t, common.bytes/4/100_000, flood(t, act, newTrail(testbed.New(t))), 2)
+	action := largeAction("node:n1")
+	action.Name = ActionDrop
+	require.InDelta(t, common.bytes/4/100_000, flood(t, action, newTrail(testbed.New(t))), 2)
 }
 
 func TestRefusalsOfOneKindHideNoneOfAnother(t *testing.T) {
-	r, now := newRefusals(), time.Unix(1e9, 0)
+	r, now := newRejections(), time.Unix(1e9, 0)
 	recorded := func(actor, action string) bool { ok, _ := r.record(actor, action, now); return ok }
-	for range refusalsAtOnce {
+	for range rejectionsAtOnce {
 		require.True(t, recorded("eve", "a"))
 	}
-	for _, apart := range []time.Duration{refusalsApart, 2 * refusalsApart} {
+	for _, apart := range []time.Duration{rejectionsApart, 2 * rejectionsApart} {
 		now = now.Add(apart - 1)
 		require.False(t, recorded("eve", "a"))
 		now = now.Add(1)
@@ -167,12 +167,12 @@ func TestRefusalsOfOneKindHideNoneOfAnother(t *testing.T) {
 	}
 	require.True(t, recorded("eve", "b"))
 	count := 0
-	for i := range maxRefusalKinds {
+	for i := range maxRejectionKinds {
 		if recorded(fmt.Sprint(i), "a") {
 			count++
 		}
 	}
 	require.InDelta(t, 100, count, 5, "all kinds share one rate")
-	now = now.Add(refusalsApartMax)
+	now = now.Add(rejectionsApartMax)
 	require.True(t, recorded("new", "a"), "quiet kinds free their entries")
 }

@@ -40,7 +40,7 @@ func (k *checker) console() {
 	}
 }
 
-// validTraceURL refuses a password, because every viewer sees the link.
+// validTraceURL rejects a password, because every viewer sees the link.
 func validTraceURL(template string) bool {
 	u, err := url.Parse(template) // a host cannot have braces
 	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil && strings.Contains(template, "{trace_id}")

@@ -7,7 +7,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// Delay is the wait before an automatic action. Zero is written "off". "0s" is refused, because it could mean
+// Delay is the wait before an automatic action. Zero is written "off". "0s" is rejected, because it could mean
 // either "at once" or "never".
 type Delay time.Duration
 

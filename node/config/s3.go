@@ -18,13 +18,13 @@ type S3 struct {
 	Flush    spec.Duration `yaml:"flush" sample:"# 100ms" doc:"least time between two log objects; shorter is faster and costs more"`
 }
 
-// holderID is the name of the only member with wal.storage: s3. It passes from process to process with the log.
-const holderID = "active"
+// activeID is the name of the only member with wal.storage: s3. It passes from process to process with the log.
+const activeID = "active"
 
 // MemberID is the name under which this node votes and owns emitters.
 func (c *Config) MemberID() string {
 	if c.WAL.Storage == StorageS3 {
-		return holderID
+		return activeID
 	}
 	return c.Node.ID
 }

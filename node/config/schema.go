@@ -132,7 +132,7 @@ func splitList(text string) []string {
 	return out
 }
 
-// assign parses text into v by its type. Durations and sizes parse themselves and refuse a value without a unit.
+// assign parses text into v by its type. Durations and sizes parse themselves and reject a value without a unit.
 func assign(v reflect.Value, text string) error {
 	if u, ok := v.Addr().Interface().(encoding.TextUnmarshaler); ok {
 		return u.UnmarshalText([]byte(text))

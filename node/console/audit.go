@@ -14,9 +14,9 @@ func (v *visit) MayAudit() bool { return v.Caller.Has("operator", "") || v.Calle
 func (v *visit) audit() error {
 	before, err := strconv.ParseUint(cmp.Or(v.Param("before"), "0"), 10, 64)
 	if err != nil {
-		return refusal(http.StatusBadRequest, "before: want the number of a record")
+		return rejection(http.StatusBadRequest, "before: want the number of a record")
 	}
-	if err := v.loadStatus(0); err != nil { // first, so that a refusal has the whole frame
+	if err := v.loadStatus(0); err != nil { // first, so that a rejection has the whole frame
 		return err
 	}
 	page, err := v.api.AuditPage(v.ctx, client.AuditOptions{

@@ -111,7 +111,7 @@ func (v *visit) channel() (err error) {
 // editChannel shows the mistakes or the difference of a spec. It applies the spec once its author has seen that.
 func (v *visit) editChannel() error {
 	if denied := v.Needs("admin", ""); denied != "" { // before the costly parser
-		return refusal(http.StatusForbidden, denied)
+		return rejection(http.StatusForbidden, denied)
 	}
 	e := editor{
 		Name: v.Param("name"), ETag: v.Param("etag"), Discard: v.field("discard") != "", Reason: v.field("reason"),
@@ -173,7 +173,7 @@ func (e *editor) parse() (name string, body json.RawMessage) {
 	return name, body
 }
 
-// note keeps the author's text on the page, whatever the node has refused. It returns only the other errors.
+// note keeps the author's text on the page, whatever the node has rejected. It returns only the other errors.
 func (e *editor) note(err error) error {
 	p, ok := client.AsProblem(err)
 	switch {

@@ -33,7 +33,7 @@ type joiner struct {
 	Join action
 }
 
-// quorum counts the voters, and those of them that the answering node reaches.
+// quorum counts the voters, and those of them that the responding node reaches.
 type quorum struct{ Voters, Reachable int }
 
 func quorumOf(members []apitype.Member, without string) (q quorum) {

@@ -7,7 +7,7 @@
 // All pages lie directly in /console/ and take their subject from the query. So every link, redirect and cookie is
 // relative, and works under any prefix of a proxy. A GET changes nothing.
 //
-// Payloads, ids, types and answers are hostile. html/template escapes markup, and render makes every hidden character of
+// Payloads, ids, types and responses are hostile. html/template escapes markup, and render makes every hidden character of
 // a finished page visible, so no template can forget it.
 package console
 
@@ -67,7 +67,7 @@ func New(cfg Config) *Console {
 	}
 }
 
-// handler answers a request, or returns an error and writes nothing.
+// handler responds to a request, or returns an error and writes nothing.
 type handler func(*visit) error
 
 // route returns the handler of a method and a name below /console/, or nil.
@@ -129,19 +129,19 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (v *visit) serve() error {
 	if v.console.origins.Check(v.r) != nil || embedded(v.r) {
-		return refusal(http.StatusForbidden, "This request came from another site, so the console has ignored it.")
+		return rejection(http.StatusForbidden, "This request came from another site, so the console has ignored it.")
 	}
 	if v.overTLS() { // browsers complain of it otherwise
 		v.w.Header().Set("Cross-Origin-Opener-Policy", "same-origin")
 	}
 	h := route(strings.Replace(v.r.Method, http.MethodHead, http.MethodGet, 1) + " " + v.name)
 	if h == nil {
-		return refusal(http.StatusNotFound, "The console has no page at this address.")
+		return rejection(http.StatusNotFound, "The console has no page at this address.")
 	}
 	return h(v)
 }
 
-// embedded reports whether a page of another site loads this address as a part of itself. It could not read the answer,
+// embedded reports whether a page of another site loads this address as a part of itself. It could not read the response,
 // but could time a search. A link from another site is allowed.
 func embedded(r *http.Request) bool {
 	return fromOtherSite(r) && r.Header.Get("Sec-Fetch-Dest") != "document"
@@ -191,7 +191,7 @@ func (v *visit) staticFile() error {
 	if v.Param("v") == staticVersion() { // during an upgrade, a page of another node may ask for another version
 		v.w.Header().Set("Cache-Control", "max-age=31536000, immutable")
 	}
-	v.r.Header.Del("Range") // many small ranges would cost more than a stranger pays
+	v.r.Header.Del("Range") // many small ranges would cost more than an unauthenticated caller pays
 	http.ServeContent(v.w, v.r, v.name, time.Time{}, bytes.NewReader(content))
 	return nil
 }

@@ -42,7 +42,7 @@ func withAPI(secret string, more http.HandlerFunc) *Console {
 	})
 }
 
-func emptyAnswer(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}") }
+func emptyResponse(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}") }
 
 // issuer takes the code for the token.
 type issuer struct{}
@@ -71,9 +71,9 @@ func session(c *Console) *http.Cookie { return ask(c, "POST", "login", "token=go
 
 func TestASessionHoldsAtEachNodeOfItsClusterForTwelveHours(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cookie, other := session(withAPI("ours", emptyAnswer)), withAPI("ours", emptyAnswer)
+		cookie, other := session(withAPI("ours", emptyResponse)), withAPI("ours", emptyResponse)
 		require.True(t, cookie.Secure)
-		require.Equal(t, http.StatusSeeOther, ask(withAPI("theirs", emptyAnswer), "GET", "jobs", "", cookie).StatusCode)
+		require.Equal(t, http.StatusSeeOther, ask(withAPI("theirs", emptyResponse), "GET", "jobs", "", cookie).StatusCode)
 		time.Sleep(12*time.Hour - time.Second)
 		require.Equal(t, http.StatusOK, ask(other, "GET", "jobs", "", cookie).StatusCode)
 		time.Sleep(time.Second)
@@ -82,7 +82,7 @@ func TestASessionHoldsAtEachNodeOfItsClusterForTwelveHours(t *testing.T) {
 }
 
 func TestTheIssuersAnswerCountsOnlyInTheBrowserThatAskedForIt(t *testing.T) {
-	c := withAPI("ours", emptyAnswer)
+	c := withAPI("ours", emptyResponse)
 	mine, theirs := ask(c, "GET", "sso?next=jobs", ""), ask(c, "GET", "sso", "")
 	at, err := mine.Location()
 	require.NoError(t, err)
@@ -94,7 +94,7 @@ func TestTheIssuersAnswerCountsOnlyInTheBrowserThatAskedForIt(t *testing.T) {
 }
 
 func TestALoginNeverLeadsToAnotherSite(t *testing.T) {
-	c := withAPI("ours", emptyAnswer)
+	c := withAPI("ours", emptyResponse)
 	for _, next := range []string{"//evil.example", "https://evil.example", `/\evil.example`, ".//evil.example", "javascript:x", "../v1/status", "jobs\r\nX: y"} {
 		require.Equal(t, "./", ask(c, "POST", "login?next="+url.QueryEscape(next), "token=good").Header.Get("Location"), next)
 	}
@@ -104,7 +104,7 @@ func TestALongSearchForAnIDSaysSoAndGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := withAPI("ours", func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/v1/events/x" {
-				emptyAnswer(w, r)
+				emptyResponse(w, r)
 				return
 			}
 			select {

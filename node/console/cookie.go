@@ -26,7 +26,7 @@ var (
 	noticeCookie  = cookie{"penstock_notice", time.Minute}
 )
 
-// maxCookie is the longest value that all browsers keep, with room for the name.
+// maxCookie is the longest value that all browsers keep, with space for the name.
 const maxCookie = 4000
 
 type sealed[T any] struct {
@@ -37,7 +37,7 @@ type sealed[T any] struct {
 func (v *visit) cipherFor(c cookie) (cipher.AEAD, error) {
 	secret, ok := v.console.cfg.Secret()
 	if !ok {
-		return nil, refusal(http.StatusServiceUnavailable, "This node has not joined its cluster yet, so it cannot keep a session.")
+		return nil, rejection(http.StatusServiceUnavailable, "This node has not joined its cluster yet, so it cannot keep a session.")
 	}
 	key, err := hkdf.Key(sha256.New, secret, nil, "console "+c.name, 32)
 	if err != nil {
@@ -62,7 +62,7 @@ func (v *visit) keep(c cookie, value any) error {
 	}
 	text := base64.RawURLEncoding.EncodeToString(aead.Seal(nil, nil, plain, nil))
 	if len(text) > maxCookie {
-		return refusal(http.StatusBadRequest, fmt.Sprintf(
+		return rejection(http.StatusBadRequest, fmt.Sprintf(
 			"The cookie %s would have %d bytes, but a browser keeps only %d. If this is a login, let the issuer put fewer claims into its token.",
 			c.name, len(text), maxCookie))
 	}
@@ -80,7 +80,7 @@ func kept[T any](v *visit, c cookie) (value T, ok bool) {
 	if err != nil {
 		return value, false
 	}
-	box, _ := base64.RawURLEncoding.DecodeString(sent.Value) // Open refuses a part
+	box, _ := base64.RawURLEncoding.DecodeString(sent.Value) // Open rejects a part
 	plain, err := aead.Open(nil, nil, box, nil)
 	var s sealed[T]
 	if err != nil || json.Unmarshal(plain, &s) != nil || time.Now().Unix() >= s.Until {

@@ -212,7 +212,7 @@ func (v *visit) drain(channel, name string) error {
 	_ = json.Unmarshal(fields["emitters"], &emitters) // a channel may have none
 	at := slices.IndexFunc(emitters, func(e map[string]json.RawMessage) bool { return string(e["name"]) == `"`+name+`"` })
 	if at < 0 {
-		return refusal(http.StatusNotFound, "The channel has no emitter of this name.")
+		return rejection(http.StatusNotFound, "The channel has no emitter of this name.")
 	}
 	emitters[at]["draining"] = json.RawMessage("true")
 	fields["emitters"], _ = json.Marshal(emitters) // valid JSON cannot fail

@@ -54,7 +54,7 @@ type step struct {
 func (v *visit) event() error {
 	position, err := apitype.ParsePosition(v.Param("position"))
 	if err != nil {
-		return refusal(http.StatusBadRequest, err.Error())
+		return rejection(http.StatusBadRequest, err.Error())
 	}
 	e, err := v.api.EventAt(v.ctx, v.Param("channel"), position, 0)
 	if err = cmp.Or(err, v.loadStatus(0)); err != nil {

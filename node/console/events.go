@@ -121,7 +121,7 @@ func (v *visit) events() (err error) {
 		view.Channel = v.likelyChannel(view.Channels)
 	}
 	if v.r.Header.Get(refreshHeader) == "" && !slices.Contains(view.Channels, view.Channel) { // the page shows a command with the name
-		return refusal(http.StatusNotFound, "There is no channel "+words.Quote(view.Channel, 64))
+		return rejection(http.StatusNotFound, "There is no channel "+words.Quote(view.Channel, 64))
 	}
 	v.query.Set("channel", view.Channel)
 	if view.Denied = v.Needs("consumer", view.Channel); view.Denied == "" {
@@ -150,13 +150,13 @@ func (v *visit) search(view *eventsView) (err error) {
 		Type: v.Param("type"), Key: v.Param("key"), ID: v.Param("id"), Filter: v.Param("filter"), Since: v.Param("since"), Until: v.Param("until"),
 	}
 	if o.Type+o.Key+o.ID+o.Filter != "" && fromOtherSite(v.r) { // that site could time its guesses of a payload
-		return refusal(http.StatusBadRequest, "This search came from another site. Press Search to run it.")
+		return rejection(http.StatusBadRequest, "This search came from another site. Press Search to run it.")
 	}
 	if o.Before, err = apitype.ParsePosition(cmp.Or(v.Param("before"), "0")); err != nil {
-		return refusal(http.StatusBadRequest, err.Error())
+		return rejection(http.StatusBadRequest, err.Error())
 	}
 	if o.After, err = strconv.ParseUint(cmp.Or(v.Param("after"), "0"), 10, 64); err != nil {
-		return refusal(http.StatusBadRequest, "after: want a log index")
+		return rejection(http.StatusBadRequest, "after: want a log index")
 	}
 	if view.SearchResult, err = v.api.Search(v.ctx, view.Channel, o); err != nil {
 		return err

@@ -199,7 +199,7 @@ func (v *visit) tryOne() error {
 	return v.done("dead-letters", n)
 }
 
-// confirmed returns the selector of an action on a group, and the count that its button has named. The API refuses the
+// confirmed returns the selector of an action on a group, and the count that its button has named. The API rejects the
 // action if it selects more.
 func (v *visit) confirmed() (apitype.Selector, uint64, error) {
 	s := v.selector()

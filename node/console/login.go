@@ -40,7 +40,7 @@ func (v *visit) signedIn(h handler) error {
 	}
 	v.Session = token != ""
 	if !v.Caller.Has("viewer", "") {
-		return refusal(http.StatusForbidden, v.lacksViewer())
+		return rejection(http.StatusForbidden, v.lacksViewer())
 	}
 	leave, err := v.takeTurn(v.console.visits, v.Caller.Name)
 	if err != nil {
@@ -91,7 +91,7 @@ func (v *visit) showLogin(status int, view loginView) error {
 	return v.render(status, "login", "Log in", view)
 }
 
-// askForLogin answers a request that the API has refused with 401.
+// askForLogin responds to a request that the API has rejected with 401.
 func (v *visit) askForLogin() {
 	ended, next := "", ""
 	if _, err := v.r.Cookie(sessionCookie.name); err == nil {
@@ -156,7 +156,7 @@ func localPage(address string) string {
 	return cmp.Or(name, "./") + "?" + query.Encode()
 }
 
-// ssoAttempt ties the issuer's answer to the browser that has asked for it.
+// ssoAttempt ties the issuer's response to the browser that has asked for it.
 type ssoAttempt struct{ State, Verifier, Next string }
 
 func (v *visit) beginSSO() error {
@@ -188,10 +188,10 @@ func (v *visit) endSSO() error {
 	return v.beginSession(token, attempt.Next)
 }
 
-// askIssuer lets addresses take turns. The caller is a stranger, so only the log gets the cause of a failure.
+// askIssuer lets addresses take turns. The caller is unauthenticated, so only the log gets the cause of a failure.
 func (v *visit) askIssuer(ask func(Issuer) (string, error)) (string, error) {
 	if v.console.cfg.Issuer == nil {
-		return "", refusal(http.StatusNotFound, "This node has no login through OIDC. That needs the setting console.url.")
+		return "", rejection(http.StatusNotFound, "This node has no login through OIDC. That needs the setting console.url.")
 	}
 	if anonymous.Spend(v.ctx, anonymous.Handshake) != nil {
 		return "", errBusy
@@ -201,10 +201,10 @@ func (v *visit) askIssuer(ask func(Issuer) (string, error)) (string, error) {
 		return "", err
 	}
 	defer leave()
-	answer, err := ask(v.console.cfg.Issuer)
+	response, err := ask(v.console.cfg.Issuer)
 	if err != nil {
 		v.console.failedLogins.Do(func() { v.console.cfg.Logger.Warn("a login through OIDC has failed", "error", err) })
-		return "", refusal(http.StatusBadGateway, "The login at the issuer has failed. The node's log has the cause.")
+		return "", rejection(http.StatusBadGateway, "The login at the issuer has failed. The node's log has the cause.")
 	}
-	return answer, nil
+	return response, nil
 }

@@ -44,7 +44,7 @@ func (v *visit) longestWaiter() string {
 	return ""
 }
 
-// finding has the ways to mend what is wrong.
+// finding has the ways to fix what is wrong.
 type finding struct {
 	apitype.Finding
 	Fix  *action

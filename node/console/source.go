@@ -25,7 +25,7 @@ func (v *visit) source() error {
 	}
 	at := slices.IndexFunc(all, func(s apitype.Source) bool { return s.Name == v.Param("name") })
 	if at < 0 {
-		return refusal(http.StatusNotFound, "The channel has no source of this name.")
+		return rejection(http.StatusNotFound, "The channel has no source of this name.")
 	}
 	h, err := v.api.History(v.ctx, channel, "", v.timeRange())
 	if err != nil {

@@ -32,7 +32,7 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 		in.Body = http.NoBody
 	}
 	from, to := io.Pipe()
-	w := &pipedAnswer{header: http.Header{}, body: to, conn: http.NewResponseController(t.to), head: make(chan *http.Response, 1)}
+	w := &pipedResponse{header: http.Header{}, body: to, conn: http.NewResponseController(t.to), head: make(chan *http.Response, 1)}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -47,8 +47,8 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// pipedAnswer is an http.ResponseWriter without a buffer, so a backup flows at the speed of the browser.
-type pipedAnswer struct {
+// pipedResponse is an http.ResponseWriter without a buffer, so a backup flows at the speed of the browser.
+type pipedResponse struct {
 	header http.Header
 	body   *io.PipeWriter
 	conn   *http.ResponseController
@@ -57,7 +57,7 @@ type pipedAnswer struct {
 }
 
 // serve ends the body with an error if the handler aborts, as net/http would.
-func (a *pipedAnswer) serve(api http.Handler, r *http.Request) {
+func (a *pipedResponse) serve(api http.Handler, r *http.Request) {
 	defer func() {
 		if p := recover(); p != nil {
 			a.WriteHeader(http.StatusInternalServerError)
@@ -69,26 +69,26 @@ func (a *pipedAnswer) serve(api http.Handler, r *http.Request) {
 	a.body.CloseWithError(nil)
 }
 
-func (a *pipedAnswer) Header() http.Header { return a.header }
+func (a *pipedResponse) Header() http.Header { return a.header }
 
-func (a *pipedAnswer) WriteHeader(status int) {
+func (a *pipedResponse) WriteHeader(status int) {
 	if !a.begun {
 		a.begun = true
 		a.head <- &http.Response{StatusCode: status, Header: a.header.Clone(), ContentLength: -1}
 	}
 }
 
-func (a *pipedAnswer) Write(p []byte) (int, error) {
+func (a *pipedResponse) Write(p []byte) (int, error) {
 	a.WriteHeader(http.StatusOK)
 	return a.body.Write(p)
 }
 
 // Flush lets the client see the status before the first byte, which an export may have much later.
-func (a *pipedAnswer) Flush() { a.WriteHeader(http.StatusOK) }
+func (a *pipedResponse) Flush() { a.WriteHeader(http.StatusOK) }
 
 // SetWriteDeadline lets the API limit a download on the browser's connection: it extends the time while the browser
 // reads, and ends it when the node stops.
-func (a *pipedAnswer) SetWriteDeadline(at time.Time) error { return a.conn.SetWriteDeadline(at) }
+func (a *pipedResponse) SetWriteDeadline(at time.Time) error { return a.conn.SetWriteDeadline(at) }
 
 type pipedBody struct {
 	*io.PipeReader

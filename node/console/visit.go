@@ -33,7 +33,7 @@ type visit struct {
 	NodeID  string
 	Caller  apitype.Caller
 	Session bool           // the caller has logged in, and so can log out
-	Status  apitype.Status // zero on a page for strangers
+	Status  apitype.Status // zero on a page for unauthenticated callers
 	Title   string
 	Notice  notice
 	Live    live
@@ -74,12 +74,12 @@ func (v *visit) readForm(most int64) error {
 	}
 	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, most)
 	if err := v.r.ParseForm(); err != nil {
-		return refusal(http.StatusBadRequest, fmt.Sprintf("The form cannot be read: %.200s. It may have %s.", err, words.Bytes(uint64(most))))
+		return rejection(http.StatusBadRequest, fmt.Sprintf("The form cannot be read: %.200s. It may have %s.", err, words.Bytes(uint64(most))))
 	}
 	return nil
 }
 
-var errBusy = refusal(http.StatusTooManyRequests, "The console is busy with other requests. Please try again.")
+var errBusy = rejection(http.StatusTooManyRequests, "The console is busy with other requests. Please try again.")
 
 func (v *visit) takeTurn(slots *semaphore.Fair, who string) (leave func(), err error) {
 	ctx, cancel := context.WithTimeout(v.ctx, turnWithin)
@@ -98,7 +98,7 @@ func (v *visit) loadStatus(top int) (err error) {
 	return err
 }
 
-// show answers with a page in its frame.
+// show responds with a page in its frame.
 func (v *visit) show(page, title string, view any) error {
 	if err := v.loadStatus(0); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (v *visit) render(status int, page, title string, view any) error {
 	return nil
 }
 
-// execute takes a core for the page of a known caller, as the API does for its answers.
+// execute takes a core for the page of a known caller, as the API does for its responses.
 func (v *visit) execute(page string) (string, error) {
 	if v.Caller.Name != "" {
 		ctx, cancel := context.WithTimeout(cores.Begin(v.ctx, v.console.cfg.Cores, v.Caller.Name), turnWithin)
@@ -143,13 +143,13 @@ func (v *visit) execute(page string) (string, error) {
 	var out bytes.Buffer
 	if err := pages().ExecuteTemplate(&out, page+".html", v); err != nil {
 		v.console.cfg.Logger.Error("cannot render a page: this is a bug", "page", page, "error", err)
-		return "", refusal(http.StatusInternalServerError, "This page has a bug. The node's log has the details.")
+		return "", rejection(http.StatusInternalServerError, "This page has a bug. The node's log has the details.")
 	}
 	return visible(out.String()), nil
 }
 
-// refusal is a problem that the console has found itself.
-func refusal(status int, detail string) error {
+// rejection is a problem that the console has found itself.
+func rejection(status int, detail string) error {
 	return &client.Problem{Problem: apitype.Problem{Status: status, Detail: detail}}
 }
 
@@ -167,7 +167,7 @@ func (v *visit) fail(err error) {
 	case p.Status == http.StatusUnauthorized:
 		v.askForLogin()
 		return
-	case p.Title == "standby": // it names the holder only to a viewer, and cannot open a session
+	case p.Title == "standby": // it names the active node only to a viewer, and cannot open a session
 		err = v.showLogin(p.Status, loginView{Problem: capital(words.Sentence(p.Detail)), Standby: true})
 	default:
 		title, advice := explain(p, client.Unknown(err))
@@ -241,5 +241,5 @@ func (a *attachment) Write(p []byte) (int, error) {
 	return a.w.Write(p)
 }
 
-// errNoSuchAction answers an address that no page of the console offers.
-var errNoSuchAction = refusal(http.StatusBadRequest, "The console has no such action.")
+// errNoSuchAction responds to an address that no page of the console offers.
+var errNoSuchAction = rejection(http.StatusBadRequest, "The console has no such action.")

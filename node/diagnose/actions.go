@@ -17,7 +17,7 @@ import (
 
 const retryMethod method[delivery.EmitterRef, apitype.Retried] = "emitter.retry"
 
-// Retry asks an emitter's owner to end its waits; see emit.Control.RetryAll. Repeating it does no harm.
+// Retry asks an emitter's owner to end its waits; see emit.Control.RetryAll. A second call does no harm.
 func (s *Service) Retry(ctx context.Context, e fsm.EmitterInfo) (apitype.Retried, error) {
 	defer s.reports.expire()
 	return call(ctx, s, e.Owner, retryMethod, s.retryHere, e.EmitterRef)

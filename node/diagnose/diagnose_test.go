@@ -186,7 +186,7 @@ func TestANodeThatHangsIsNamedWithinASecond(t *testing.T) {
 		delete(c.reports, "n2")
 		began := time.Now()
 		s := c.status(t, true)
-		require.Equal(t, answerWithin, time.Since(began))
+		require.Equal(t, respondWithin, time.Since(began))
 		require.Equal(t, "n2 does not respond", s.Headline)
 		require.Equal(t, "2 of 3 nodes are ready, and every ledger balances.", s.Summary)
 		require.Equal(t, apitype.EmitterUnknown, s.Emitters[0].State)

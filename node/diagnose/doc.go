@@ -1,13 +1,13 @@
-// Package diagnose says what is wrong with the cluster. Any node answers for all, also without a leader.
+// Package diagnose says what is wrong with the cluster. Any node reports for all, also without a leader.
 //
-//	each node                          the node that answers
+//	each node                          the node that responds
 //	emitters it runs (emit.Status) ─┐
 //	sources it runs                 ├─ report ─> view ─> status of each emitter ─> findings, the most urgent first
 //	its metrics (conditions.go)    ─┘             ^
 //	                                              └─ replicated state, groups of dead letters, recent rates
 //
 // A report has only what no other node knows (report.go). All callers share the reports of one second, so many open
-// pages cost the other nodes no more than one. A node that does not answer in time is named, and is itself a finding.
+// pages cost the other nodes no more than one. A node that does not respond in time is named, and is itself a finding.
 //
 // The findings cover the conditions of the alert rules: each names its alerts, and a test compares the lists. They come
 // sooner, because somebody is already looking.

@@ -27,7 +27,7 @@ var (
 	nodeSilent     = kind{"node-silent", []string{"NodeDown", "QuorumAtRisk"}}
 	nodeNotReady   = kind{"node-not-ready", []string{"DiskSpaceLow", "MemberBeingReplaced"}}
 	noSpareVoter   = kind{"no-spare-voter", []string{"QuorumAtRisk"}}
-	emitterHeld    = kind{"emitter-blocked", []string{"EmitterBlocked", "EmitterStuck"}}
+	emitterBlocked = kind{"emitter-blocked", []string{"EmitterBlocked", "EmitterStuck"}}
 	emitterDown    = kind{"destination-down", []string{"BreakerOpen", "AuthFailing"}}
 	keysParked     = kind{"keys-parked", []string{"KeyStuck"}}
 	sourceFailing  = kind{"source-failing", []string{"SourceDown"}}
@@ -40,7 +40,7 @@ var (
 	oftenReceived  = kind{"often-received", []string{"QueueOftenReceived"}}
 
 	viewKinds = []kind{
-		noLeader, unbalanced, nodeSilent, nodeNotReady, noSpareVoter, emitterHeld, emitterDown, keysParked, sourceFailing,
+		noLeader, unbalanced, nodeSilent, nodeNotReady, noSpareVoter, emitterBlocked, emitterDown, keysParked, sourceFailing,
 		deadLetters, poison, emitterFailing, emitterBehind, emitterPaused, queueWaiting, oftenReceived,
 	}
 )
@@ -91,7 +91,7 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 			all = append(all, sourceFinding(s))
 		}
 	}
-	return ranked(append(all, v.refusedFindings()...)) // last, so that strangers cannot push other findings off the list
+	return ranked(append(all, v.rejectedFindings()...)) // last, so that unauthenticated callers cannot push other findings off the list
 }
 
 // reportedFindings lists a condition of the replicated state once, although every node reports it.

@@ -18,7 +18,7 @@ const (
 	failsFor = 30 * time.Second
 	// behindBy is the backlog that is a finding although nothing fails. The alert DeliveryLag has the same limit.
 	behindBy = 50_000
-	// quoted is the length of a destination's answer in a finding, in characters.
+	// quoted is the length of a destination's response in a finding, in characters.
 	quoted = 160
 )
 
@@ -56,7 +56,7 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	critical, auth := false, e.status.LastFailure != nil && e.status.LastFailure.Class == delivery.ClassAuth
 	switch {
 	case e.State == apitype.EmitterBlocked:
-		k = emitterHeld
+		k = emitterBlocked
 		critical = true
 		f.Title = e.String() + " is blocked"
 		f.Cause = capital(e.Detail, e.Name)
@@ -109,14 +109,14 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 }
 
 func lastFailure(e *emitter) string {
-	return "The last attempt failed: " + withAnswer(e.LastFailure.Error, e.LastFailure.Response)
+	return "The last attempt failed: " + withResponse(e.LastFailure.Error, e.LastFailure.Response)
 }
 
-func withAnswer(reason, answer string) string {
-	if strings.TrimSpace(answer) == "" {
+func withResponse(reason, response string) string {
+	if strings.TrimSpace(response) == "" {
 		return reason
 	}
-	return reason + " " + words.Quote(answer, quoted)
+	return reason + " " + words.Quote(response, quoted)
 }
 
 // next returns a sentence with a space before it, or "".
@@ -164,7 +164,7 @@ func verb(n uint64, singular, plural string) string {
 type causes struct {
 	text, subject string
 	first, last   time.Time
-	refused       bool // the destination has judged the events of the largest group
+	rejected      bool // the destination has judged the events of the largest group
 }
 
 func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c causes) {
@@ -178,7 +178,7 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 		if count++; count == 1 {
 			largest = g
 			c.first = g.First
-			c.refused = of.Newest.Class == delivery.ClassPermanent
+			c.rejected = of.Newest.Class == delivery.ClassPermanent
 		}
 		types[g.Type] = true
 		if g.First.Before(c.first) {
@@ -188,7 +188,7 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 			c.last = g.Last
 		}
 	}
-	c.text = withAnswer(largest.Reason, largest.Response)
+	c.text = withResponse(largest.Reason, largest.Response)
 	switch {
 	case count == 0:
 	case count == 1:
@@ -226,7 +226,7 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 		Remedy:      "Fix the cause and replay them, or discard them.", Command: "penstock dlq replay" + selector(e) + " --wait",
 	}
 	switch {
-	case goesOn && c.refused:
+	case goesOn && c.rejected:
 		f.Title = e.String() + " rejects " + cmp.Or(c.subject, "events")
 		f.Consequence = words.Count(n, "event") + verb(n, " is a dead letter", " are dead letters") + " so far."
 	case c.subject != "":

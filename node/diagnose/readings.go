@@ -30,9 +30,9 @@ type conditions struct {
 	past  map[string][]reading // by series.key
 	since map[string]time.Time // by title
 
-	mu      sync.Mutex
-	found   []apitype.Finding // never changed, only replaced
-	refused refusedCounts     // the same
+	mu       sync.Mutex
+	found    []apitype.Finding // never changed, only replaced
+	rejected rejectedCounts    // the same
 }
 
 func (c *conditions) findings() []apitype.Finding {
@@ -41,10 +41,10 @@ func (c *conditions) findings() []apitype.Finding {
 	return c.found
 }
 
-func (c *conditions) refusals() refusedCounts {
+func (c *conditions) rejections() rejectedCounts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.refused
+	return c.rejected
 }
 
 func (c *conditions) check(node string, families []*dto.MetricFamily, now time.Time) {
@@ -70,13 +70,13 @@ func (c *conditions) check(node string, families []*dto.MetricFamily, now time.T
 		}
 	}
 	slices.SortFunc(found, func(a, b apitype.Finding) int { return strings.Compare(a.Title, b.Title) })
-	refused := refusedIn(r)
+	rejected := rejectedIn(r)
 	c.past = r.kept
 	c.since = since
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.found = found
-	c.refused = refused
+	c.rejected = rejected
 }
 
 func (c *condition) kind() kind { return kind{c.name, []string{c.alert}} }
@@ -103,7 +103,7 @@ type readings struct {
 	past, kept map[string][]reading
 }
 
-// reading is a value from a time on. A value that stays the same takes no further room.
+// reading is a value from a time on. A value that stays the same takes no further memory.
 type reading struct {
 	at    time.Time
 	value float64

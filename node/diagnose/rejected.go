@@ -15,10 +15,10 @@ import (
 // requestsRejected is never critical, because anyone who reaches a node can cause it.
 var requestsRejected = kind{"requests-rejected", []string{"RequestsRejected"}}
 
-// refusedWindow is how long a refused request stays a finding.
-const refusedWindow = 15 * time.Minute
+// rejectedWindow is how long a rejected request stays a finding.
+const rejectedWindow = 15 * time.Minute
 
-// lastingReasons explains the reasons after which events may never arrive. After the others, a producer repeats its
+// lastingReasons explains the reasons after which events may never arrive. After the others, a producer retries its
 // request by itself.
 var lastingReasons = map[string]string{
 	"unauthorized":           "with an invalid token",
@@ -33,33 +33,33 @@ var lastingReasons = map[string]string{
 	"inbound":                "from a sender of webhooks, who might not retry them",
 }
 
-// refusedCounts holds the requests that were refused within refusedWindow, by channel and then by reason.
-type refusedCounts map[string]map[string]uint64
+// rejectedCounts holds the requests that were rejected within rejectedWindow, by channel and then by reason.
+type rejectedCounts map[string]map[string]uint64
 
-func (c refusedCounts) add(channel, reason string, n uint64) {
+func (c rejectedCounts) add(channel, reason string, n uint64) {
 	if c[channel] == nil {
 		c[channel] = map[string]uint64{}
 	}
 	c[channel][reason] += n
 }
 
-func refusedIn(r *readings) refusedCounts {
-	counts := refusedCounts{}
+func rejectedIn(r *readings) rejectedCounts {
+	counts := rejectedCounts{}
 	for _, s := range r.series("node_rejected_requests_total") {
 		channel, reason := s.labels["channel"], s.labels["reason"]
 		if channel == "" || lastingReasons[reason] == "" {
 			continue
 		}
-		if n, _ := r.change(s, refusedWindow); n > 0 {
+		if n, _ := r.change(s, rejectedWindow); n > 0 {
 			counts.add(channel, reason, uint64(n))
 		}
 	}
 	return counts
 }
 
-// refusedFindings adds up the counts of all nodes, because a load balancer spreads one sender over them.
-func (v *view) refusedFindings() (all []apitype.Finding) {
-	sums := refusedCounts{}
+// rejectedFindings adds up the counts of all nodes, because a load balancer spreads one sender over them.
+func (v *view) rejectedFindings() (all []apitype.Finding) {
+	sums := rejectedCounts{}
 	for _, r := range v.reports {
 		for channel, reasons := range r.Rejected {
 			for reason, n := range reasons {
@@ -68,12 +68,12 @@ func (v *view) refusedFindings() (all []apitype.Finding) {
 		}
 	}
 	for _, channel := range slices.Sorted(maps.Keys(sums)) {
-		all = append(all, refusedFinding(channel, sums[channel]))
+		all = append(all, rejectedFinding(channel, sums[channel]))
 	}
 	return all
 }
 
-func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
+func rejectedFinding(channel string, reasons map[string]uint64) apitype.Finding {
 	var causes []string
 	total := uint64(0)
 	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
@@ -82,7 +82,7 @@ func refusedFinding(channel string, reasons map[string]uint64) apitype.Finding {
 	}
 	f := apitype.Finding{
 		Title:       "Penstock has rejected " + words.Count(total, "request") + " for unknown channels",
-		Cause:       "In the last " + words.Duration(refusedWindow) + ": " + strings.Join(causes, "; "),
+		Cause:       "In the last " + words.Duration(rejectedWindow) + ": " + strings.Join(causes, "; "),
 		Consequence: "Their events were not stored.",
 		Remedy:      `Correct the sender or the channel. The nodes log the sender's address with the words "events rejected".`,
 	}

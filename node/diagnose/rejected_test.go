@@ -17,8 +17,8 @@ import (
 func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
 		registry := prometheus.NewRegistry()
-		refused := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "penstock_node_rejected_requests_total"}, []string{"channel", "reason"})
-		registry.MustRegister(refused)
+		rejected := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "penstock_node_rejected_requests_total"}, []string{"channel", "reason"})
+		registry.MustRegister(rejected)
 		after := func(d time.Duration) (found []apitype.Finding) {
 			time.Sleep(d)
 			families, err := registry.Gather()
@@ -26,13 +26,13 @@ func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 			c.service.conditions.check("n1", families, time.Now())
 			return slices.DeleteFunc(c.status(t, false).Findings, func(f apitype.Finding) bool { return f.Kind != requestsRejected.name })
 		}
-		refused.WithLabelValues("orders", "challenge").Add(100)
-		refused.WithLabelValues("orders", "overloaded").Add(100)
-		refused.WithLabelValues("", "unauthorized").Add(100)
+		rejected.WithLabelValues("orders", "challenge").Add(100)
+		rejected.WithLabelValues("orders", "overloaded").Add(100)
+		rejected.WithLabelValues("", "unauthorized").Add(100)
 		require.Empty(t, after(readEvery))
 
-		refused.WithLabelValues("orders", "bad-event").Add(2)
-		c.reports["n3"].Rejected = refusedCounts{"orders": {"bad-event": 1, "unauthorized": 1200}, "(unknown)": {"no-such-channel": 1}}
+		rejected.WithLabelValues("orders", "bad-event").Add(2)
+		c.reports["n3"].Rejected = rejectedCounts{"orders": {"bad-event": 1, "unauthorized": 1200}, "(unknown)": {"no-such-channel": 1}}
 		found := after(readEvery)
 		require.Len(t, found, 2)
 		require.Equal(t, []string{"Penstock has rejected 1 request for unknown channels", ""}, []string{found[0].Title, found[0].Channel})
@@ -42,7 +42,7 @@ func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 		}, []string{found[1].Title, found[1].Channel, found[1].Severity, found[1].Cause})
 
 		c.reports["n3"].Rejected = nil
-		require.Len(t, after(refusedWindow-readEvery), 1)
+		require.Len(t, after(rejectedWindow-readEvery), 1)
 		require.Empty(t, after(readEvery))
 	})
 }
@@ -56,6 +56,6 @@ func TestTheAlertAndTheFindingKnowTheSameReasons(t *testing.T) {
 }
 
 func TestTheFindingDoesNotCallAWebhookLostWhoseOutcomeIsUnknown(t *testing.T) {
-	require.Equal(t, "Their events were not stored.", refusedFinding("orders", map[string]uint64{"signature": 1}).Consequence)
-	require.Contains(t, refusedFinding("orders", map[string]uint64{"inbound": 1}).Consequence, "504 may have been stored")
+	require.Equal(t, "Their events were not stored.", rejectedFinding("orders", map[string]uint64{"signature": 1}).Consequence)
+	require.Contains(t, rejectedFinding("orders", map[string]uint64{"inbound": 1}).Consequence, "504 may have been stored")
 }

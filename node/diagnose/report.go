@@ -17,7 +17,7 @@ const reportMethod method[struct{}, *report] = "node.report"
 type report struct {
 	NotReady string                   `json:"not_ready,omitempty"`
 	Findings []apitype.Finding        `json:"findings,omitempty"` // from its metrics
-	Rejected refusedCounts            `json:"rejected,omitempty"`
+	Rejected rejectedCounts           `json:"rejected,omitempty"`
 	Emitters []ownedEmitter           `json:"emitters,omitempty"`
 	Sources  map[uint64]source.Health `json:"sources"`
 }
@@ -29,7 +29,7 @@ type ownedEmitter struct {
 }
 
 func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
-	r := &report{Findings: s.conditions.findings(), Rejected: s.conditions.refusals(), Sources: s.deps.Sources("")}
+	r := &report{Findings: s.conditions.findings(), Rejected: s.conditions.rejections(), Sources: s.deps.Sources("")}
 	if err := s.deps.Ready(); err != nil {
 		r.NotReady = err.Error()
 	}
@@ -65,15 +65,15 @@ func (s *Service) historyHere(_ context.Context, q historyRequest) ([]history.St
 
 // History merges what the nodes remember of a series.
 func (s *Service) History(ctx context.Context, series history.Series, span history.Span) apitype.History {
-	answers := callAll(ctx, s, historyMethod, s.historyHere, historyRequest{span.Name, series})
+	responses := callAll(ctx, s, historyMethod, s.historyHere, historyRequest{span.Name, series})
 	var views [][]history.Step
-	for _, steps := range answers {
+	for _, steps := range responses {
 		views = append(views, steps)
 	}
 	now := s.deps.Cluster.Now().UTC()
 	from := now.Truncate(span.Step).Add(span.Step - span.Length)
 	return apitype.History{
 		From: from, To: now, Step: apitype.Duration(span.Step), Points: history.Merge(from, now, views...),
-		Silent: silentOf(s.deps.Cluster.Members(), answers),
+		Silent: silentOf(s.deps.Cluster.Members(), responses),
 	}
 }

@@ -52,7 +52,7 @@ type Deps struct {
 	Sinks        emit.SinkDeps
 }
 
-// Service answers for the whole cluster. It is safe for concurrent use.
+// Service reports for the whole cluster. It is safe for concurrent use.
 type Service struct {
 	deps       Deps
 	conditions conditions
@@ -70,7 +70,7 @@ func New(deps Deps) *Service {
 	return s
 }
 
-// method is a request between nodes. Its request and answer are JSON, and fields are only ever added.
+// method is a request between nodes. Its request and response are JSON, and fields are only ever added.
 type method[In, Out any] string
 
 func handle[In, Out any](s *Service, m method[In, Out], here func(context.Context, In) (Out, error)) {
@@ -105,17 +105,17 @@ func call[In, Out any](ctx context.Context, s *Service, node string, m method[In
 	return out, nil
 }
 
-// answerWithin limits the wait for the other nodes.
-const answerWithin = time.Second
+// respondWithin limits the wait for the other nodes.
+const respondWithin = time.Second
 
-// callAll returns the answers of the members that give one, this node included.
+// callAll returns the responses of the members that give one, this node included.
 func callAll[In, Out any](ctx context.Context, s *Service, m method[In, Out], here func(context.Context, In) (Out, error), in In) map[string]Out {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, respondWithin)
 	defer cancel()
 	var (
-		mu      sync.Mutex
-		calls   sync.WaitGroup
-		answers = map[string]Out{}
+		mu        sync.Mutex
+		calls     sync.WaitGroup
+		responses = map[string]Out{}
 	)
 	nodes, status := []string{s.deps.NodeID}, s.deps.Cluster.Status()
 	led := status.Leader != "" && status.Lease // only a leader tells who is reachable
@@ -129,18 +129,18 @@ func callAll[In, Out any](ctx context.Context, s *Service, m method[In, Out], he
 			if out, err := call(ctx, s, node, m, here, in); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				answers[node] = out
+				responses[node] = out
 			}
 		})
 	}
 	calls.Wait()
-	return answers
+	return responses
 }
 
-// silentOf returns the members without an answer.
-func silentOf[Out any](members []cluster.Member, answers map[string]Out) (ids []string) {
+// silentOf returns the members without a response.
+func silentOf[Out any](members []cluster.Member, responses map[string]Out) (ids []string) {
 	for _, m := range members {
-		if _, ok := answers[m.ID]; !ok {
+		if _, ok := responses[m.ID]; !ok {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -141,7 +141,7 @@ func (s *Service) Status(ctx context.Context, top int, consumer MayConsume) (api
 	return out, nil
 }
 
-// roughly keeps the order of similar rates from changing with every answer.
+// roughly keeps the order of similar rates from changing with every response.
 func roughly(rate float64) (magnitude int) {
 	for ; rate >= 0.1; rate /= 4 {
 		magnitude++
@@ -154,8 +154,8 @@ func roughly(rate float64) (magnitude int) {
 func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 	cores.Leave(ctx) // another request may be computing them
 	return s.groups.get(func() (deadletter.Groups, time.Duration) {
-		// The work counts for the node. As the first caller's, it could wait for that caller's share and hold up the others.
-		ctx, cancel := context.WithTimeout(cores.Begin(context.Background(), s.deps.Cores, "node: groups for findings"), answerWithin)
+		// The work counts for the node. As the first caller's, it could wait for that caller's quota and hold up the others.
+		ctx, cancel := context.WithTimeout(cores.Begin(context.Background(), s.deps.Cores, "node: groups for findings"), respondWithin)
 		defer cancel()
 		defer cores.Leave(ctx)
 		began := time.Now()
@@ -231,7 +231,7 @@ func (v *view) sources() []apitype.ChannelSource {
 	return all
 }
 
-// sourcesOn returns nil if the source's owner does not answer.
+// sourcesOn returns nil if the source's owner does not respond.
 func (v *view) sourcesOn(info fsm.SourceInfo) map[uint64]source.Health {
 	if r := v.reports[info.Owner]; r != nil {
 		return r.Sources

@@ -27,7 +27,7 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 	var open []*resolved
 	for i := range out {
 		if em, ok := s.machine.EmitterNamed(f.channel.Index, out[i].Emitter); ok && out[i].State == stateResolved {
-			open = append(open, &resolved{emitter: em, answer: &out[i]})
+			open = append(open, &resolved{emitter: em, response: &out[i]})
 		}
 	}
 	if q.Scan > 0 {
@@ -38,16 +38,16 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 	s.explainResolved(ctx, f, open)
 	for _, r := range open { // the discard of a stuck batch is no outcome, and neither is the progress of a job
 		switch closed := s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result; {
-		case closed == delivery.Discarded && r.answer.State == stateResolved:
-			r.answer.State, r.answer.Next = "discarded", "nothing: it was discarded"
+		case closed == delivery.Discarded && r.response.State == stateResolved:
+			r.response.State, r.response.Next = "discarded", "nothing: it was discarded"
 		case closed == delivery.Filtered:
-			r.answer.State, r.answer.Next = "filtered", nextFiltered
-		case closed == delivery.Replayed && r.answer.State == "discarded" && r.emitter.Spec.Queue != nil:
-			r.answer.State, r.answer.Next = "delivered", "nothing: a replay job passed it on; a queue gets a copy, which has a state of its own"
-		case closed == delivery.Replayed && r.answer.State == "discarded":
-			r.answer.State, r.answer.Next = "delivered", "nothing: a replay job delivered it"
-		case closed == delivery.Replayed && r.answer.State == stateResolved:
-			r.answer.State, r.answer.Next = "delivered", "nothing: a replay delivered it"
+			r.response.State, r.response.Next = "filtered", nextFiltered
+		case closed == delivery.Replayed && r.response.State == "discarded" && r.emitter.Spec.Queue != nil:
+			r.response.State, r.response.Next = "delivered", "nothing: a replay job passed it on; a queue gets a copy, which has a state of its own"
+		case closed == delivery.Replayed && r.response.State == "discarded":
+			r.response.State, r.response.Next = "delivered", "nothing: a replay job delivered it"
+		case closed == delivery.Replayed && r.response.State == stateResolved:
+			r.response.State, r.response.Next = "delivered", "nothing: a replay delivered it"
 		}
 	}
 	return out

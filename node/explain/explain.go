@@ -13,7 +13,7 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// maxExplained limits the events in one answer. An id can occur in several channels and sources.
+// maxExplained limits the events in one response. An id can occur in several channels and sources.
 const maxExplained = 20
 
 var (

@@ -69,7 +69,7 @@ func (s *Service) explainQueued(f found, em fsm.EmitterInfo, r fsm.RetryInfo, d 
 
 // noteLease completes the latest receive of the timeline with the outcome that follows it.
 func (r *resolved) noteLease(o command.Outcome) {
-	d, wasLeased := r.answer, r.leased
+	d, wasLeased := r.response, r.leased
 	r.leased = o.Kind == delivery.Failed && o.Class == delivery.ClassLease
 	switch last := len(d.Failures) - 1; {
 	case !wasLeased || last < 0:

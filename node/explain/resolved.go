@@ -12,9 +12,9 @@ import (
 
 // resolved is a finished delivery whose outcome must be looked up in the log.
 type resolved struct {
-	emitter fsm.EmitterInfo
-	answer  *apitype.Delivery
-	// epoch is the highest epoch seen so far in the scan. The state machine refused outcomes with a lower one.
+	emitter  fsm.EmitterInfo
+	response *apitype.Delivery
+	// epoch is the highest epoch seen so far in the scan. The state machine rejected outcomes with a lower one.
 	epoch  uint64
 	done   bool
 	leased bool // the last failure of the timeline is a lease whose end is not known yet
@@ -51,7 +51,7 @@ func (s *Service) explainResolved(ctx context.Context, f found, open []*resolved
 func outOfTime(open []*resolved) {
 	for _, r := range open {
 		if !r.done {
-			r.answer.State, r.answer.Next = stateResolved, "nothing: it is resolved; its outcome was not found within the deadline"
+			r.response.State, r.response.Next = stateResolved, "nothing: it is resolved; its outcome was not found within the deadline"
 		}
 	}
 }
@@ -63,7 +63,7 @@ const maxFailures = 16
 // the attempts that one outcome counts, and no response.
 func (r *resolved) note(o command.Outcome, stamp int64) {
 	r.noteLease(o)
-	d := r.answer
+	d := r.response
 	if o.Kind == delivery.Dead || o.Kind == delivery.Poison {
 		d.DeadLetteredAt = apitype.Timestamp(stamp)
 	}
@@ -95,21 +95,21 @@ func (s *Service) outcomesIn(ctx context.Context, c []byte, stamp int64, seq uin
 		case command.Verdicts:
 			if !r.done && r.filteredBy(cmd, seq) {
 				r.done = true
-				r.answer.State = "filtered"
-				r.answer.Next = "nothing: it did not match the emitter's types or filter, or the emitter was draining"
+				r.response.State = "filtered"
+				r.response.Next = "nothing: it did not match the emitter's types or filter, or the emitter was draining"
 				finished++
 			}
 		case command.Purge:
-			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && seq <= cmd.Last && r.answer.State == stateResolved {
+			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && seq <= cmd.Last && r.response.State == stateResolved {
 				r.done = true
-				r.answer.State = "discarded"
-				r.answer.Next = "nothing: the queue was purged"
+				r.response.State = "discarded"
+				r.response.Next = "nothing: the queue was purged"
 				finished++
 			}
 		case command.Outcomes:
 			for _, o := range r.outcomes(cmd, seq) {
 				r.note(o, stamp)
-				if r.done = s.explainOutcome(ctx, o, seq, r.emitter, r.answer); r.done {
+				if r.done = s.explainOutcome(ctx, o, seq, r.emitter, r.response); r.done {
 					finished++
 					break
 				}
@@ -119,7 +119,7 @@ func (s *Service) outcomesIn(ctx context.Context, c []byte, stamp int64, seq uin
 	return finished
 }
 
-// assigned raises the epoch. It is above IfEpoch whether the command was applied or refused as stale.
+// assigned raises the epoch. It is above IfEpoch whether the command was applied or rejected as stale.
 func (r *resolved) assigned(cmd command.Assign) {
 	for _, item := range cmd.Items {
 		if item.ChannelIndex == r.emitter.ChannelIndex && item.EmitterIndex == r.emitter.EmitterIndex {

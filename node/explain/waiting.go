@@ -47,7 +47,7 @@ func (s *Service) explainRecord(ctx context.Context, q Query, f found, em fsm.Em
 	}
 }
 
-// explainWaiting adds the owner's view of a pending delivery. Without an answer from the owner, d keeps the
+// explainWaiting adds the owner's view of a pending delivery. Without a response from the owner, d keeps the
 // explanation from the replicated state.
 func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	var orderKey uint64

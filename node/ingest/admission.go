@@ -2,26 +2,26 @@ package ingest
 
 import "sync"
 
-// Admission limits the number of running ingest requests and the size of their bodies. It refuses instead of
+// Admission limits the number of running ingest requests and the size of their bodies. It rejects instead of
 // waiting, so overload costs the client a retry and the node nothing (P8). It is safe for concurrent use.
 type Admission struct {
 	mu struct {
 		sync.Mutex
 		maxRequests, requests int
 		maxBytes, bytes       int64
-		shares                map[string]share // by caller, while it has a running request
+		usages                map[string]usage // by caller, while it has a running request
 	}
 }
 
-// share is the part of both limits that one caller uses.
-type share struct {
+// usage is the part of both limits that one caller uses.
+type usage struct {
 	requests int
 	bytes    int64
 }
 
-// A caller may use up to shareRatio times as much as it leaves free, so that its stalled uploads cannot lock
+// A caller may use up to quotaRatio times as much as it leaves free, so that its stalled uploads cannot lock
 // other producers out. A caller alone gets 7/8 of each limit. By default the rest holds a body of the largest size.
-const shareRatio = 7
+const quotaRatio = 7
 
 // Several callers together could still take everything. So 1/reserveRatio of each limit is kept for callers with a
 // single request of at most smallBody bytes.
@@ -32,7 +32,7 @@ const (
 
 func newAdmission() *Admission {
 	a := &Admission{}
-	a.mu.shares = map[string]share{}
+	a.mu.usages = map[string]usage{}
 	return a
 }
 
@@ -47,14 +47,14 @@ func (a *Admission) resize(requests int, bytes int64) {
 func (a *Admission) Enter(caller string) (Reservation, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	own, free := a.mu.shares[caller], a.mu.maxRequests-a.mu.requests-1
-	overShare := own.requests+1 > shareRatio*free || free < a.mu.maxRequests/reserveRatio
-	if free < 0 || own.requests > 0 && overShare {
+	own, free := a.mu.usages[caller], a.mu.maxRequests-a.mu.requests-1
+	overQuota := own.requests+1 > quotaRatio*free || free < a.mu.maxRequests/reserveRatio
+	if free < 0 || own.requests > 0 && overQuota {
 		return Reservation{}, false
 	}
 	own.requests++
 	a.mu.requests++
-	a.mu.shares[caller] = own
+	a.mu.usages[caller] = own
 	return Reservation{of: a, caller: caller}, true
 }
 

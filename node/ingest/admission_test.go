@@ -32,7 +32,7 @@ func TestAdmissionForgetsACallerAfterItsLastRequest(t *testing.T) {
 	require.True(t, first.Resize(100))
 	first.Leave()
 	second.Leave()
-	require.Empty(t, a.mu.shares)
+	require.Empty(t, a.mu.usages)
 }
 
 func TestARequestEntersOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {

@@ -9,17 +9,17 @@ import (
 	"penstock/wal"
 )
 
-// checkCapacity refuses events when the disk or the log is nearly full, to leave room for outcomes and Raft's entries.
-// It also refuses them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has its
-// share of the log. Only the share counts requests in flight; they can overshoot the other limits.
+// checkCapacity rejects events when the disk or the log is nearly full, to leave space for outcomes and Raft's entries.
+// It also rejects them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has its
+// quota of the log. Only the quota counts requests in flight; they can overshoot the other limits.
 func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand) error {
 	const hope = "deliveries continue and will free space"
 	stats := s.deps.Log.Stats()
 	switch {
 	case stats.LowWater:
-		return refuse(StorageFull, "the log's file system is below its low-water mark; %s", hope)
+		return reject(StorageFull, "the log's file system is below its low-water mark; %s", hope)
 	case stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes:
-		return refuse(StorageFull, "the log has reached wal.max_bytes (%d bytes); %s", stats.MaxBytes, hope)
+		return reject(StorageFull, "the log has reached wal.max_bytes (%d bytes); %s", stats.MaxBytes, hope)
 	}
 	if err := s.checkBacklog(ch, stats); err != nil {
 		return err
@@ -41,14 +41,14 @@ func (s *Service) checkBacklog(ch fsm.ChannelInfo, stats wal.Stats) error {
 	for _, e := range ch.Spec.Emitters {
 		info, ok := s.deps.Machine.EmitterNamed(ch.Index, e.Name)
 		if ok && info.UnresolvedBytes > most {
-			return refuse(BacklogFull, "emitter %s has more than retention.max_unresolved (%d bytes) undelivered", e.Name, most)
+			return reject(BacklogFull, "emitter %s has more than retention.max_unresolved (%d bytes) undelivered", e.Name, most)
 		}
 	}
 	return nil
 }
 
-// checkPoison refuses poison while the channel has its share of dead_letter.max_open. It counts whole batches, as the
-// emitters do, so it refuses no later than they are held.
+// checkPoison rejects poison while the channel has reached its quota of dead_letter.max_open. It counts whole batches, as the
+// emitters do, so it rejects no later than they are blocked.
 func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 	var events, letters int
 	for _, is := range poison {
@@ -75,7 +75,7 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 func dedupFull(ch fsm.ChannelInfo) error {
 	const policy = "the channel has dedup.on_full: reject"
 	if most := ch.Spec.Dedup.MaxKeys; most > 0 && ch.DedupKeys >= uint64(most)/10*9 {
-		return refuse(DedupFull, "%s, and its dedup window has reached dedup.max_keys", policy)
+		return reject(DedupFull, "%s, and its dedup window has reached dedup.max_keys", policy)
 	}
-	return refuse(DedupFull, "%s, and its dedup window has used up its quota of the cluster's bound (penstock cluster dedup-bound)", policy)
+	return reject(DedupFull, "%s, and its dedup window has used up its quota of the cluster's bound (penstock cluster dedup-bound)", policy)
 }

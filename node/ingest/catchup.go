@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// strangerCatchUp is the least time between two catch-ups for requests that have proved nothing.
-const strangerCatchUp = time.Second
+// anonymousCatchUp is the least time between two catch-ups for requests that have proved nothing.
+const anonymousCatchUp = time.Second
 
-// sharedCatchUp keeps strangers from causing more than one request a second to the leader.
+// sharedCatchUp keeps unauthenticated callers from causing more than one request a second to the leader.
 type sharedCatchUp struct {
 	mu     sync.Mutex
 	latest *catchUpRun
@@ -50,7 +50,7 @@ func (s *sharedCatchUp) join() (run *catchUpRun, own bool) {
 func (r *catchUpRun) stale() bool {
 	select {
 	case <-r.done:
-		return time.Since(r.began) >= strangerCatchUp
+		return time.Since(r.began) >= anonymousCatchUp
 	default:
 		return false
 	}

@@ -16,7 +16,7 @@ import (
 const maxTries = 3
 
 // errStaleSpec means that the events were checked against another version of the spec than the committed one.
-var errStaleSpec = refuse(SpecChanged, "the channel's spec changed during the request")
+var errStaleSpec = reject(SpecChanged, "the channel's spec changed during the request")
 
 // Receipt describes a committed request. Its Status is always OK.
 type Receipt struct {
@@ -56,22 +56,22 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 		return Receipt{}, err
 	}
 	bytes := int64(len(cmd))
-	if err := s.takeRoom(ch, bytes); err != nil {
+	if err := s.reserveCapacity(ch, bytes); err != nil {
 		return Receipt{}, err
 	}
-	defer s.returnRoom(ch, bytes)
+	defer s.releaseCapacity(ch, bytes)
 	span.Commit()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
 		return Receipt{}, &Error{NoResult, err}
 	}
 	if result.Status != command.OK {
-		return Receipt{}, s.refusal(ch.Name, result.Status)
+		return Receipt{}, s.rejection(ch.Name, result.Status)
 	}
 	return Receipt{result, checked, poison}, nil
 }
 
-// check is intake.Checker.Check with the errors of this package. It refuses poison for which there is no room.
+// check is intake.Checker.Check with the errors of this package. It rejects poison for which there is no capacity.
 func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) ([]event.Event, []bool, error) {
 	checked, poison, err := s.checker.Check(ctx, ch, events, policy)
 	switch {
@@ -86,7 +86,7 @@ func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 	case errors.Is(err, context.Canceled): // only a source's context can be cancelled
 		return nil, nil, &Error{OutOfTime, err}
 	}
-	return nil, nil, refuse(OutOfTime, "the deadline passed while the events were checked")
+	return nil, nil, reject(OutOfTime, "the deadline passed while the events were checked")
 }
 
 // spend waits for a core if the request's work has grown too large to do without one.
@@ -101,7 +101,7 @@ func spend(ctx context.Context, bytes int64) error {
 func (s *Service) encode(cmd []byte, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, poison []bool) ([]byte, error) {
 	key, ok := s.deps.Machine.HashKey()
 	if !ok {
-		return nil, refuse(NotInitialized, "the cluster has not been initialized yet")
+		return nil, reject(NotInitialized, "the cluster has not been initialized yet")
 	}
 	header := event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version, Offset: offset}
 	cmd, err := event.EncodeRequest(cmd, header, key, events, poison)
@@ -111,22 +111,22 @@ func (s *Service) encode(cmd []byte, ch fsm.ChannelInfo, offset *event.Offset, e
 	return cmd, nil
 }
 
-// refusal explains why the state machine has refused a request.
-func (s *Service) refusal(channel string, status command.Status) error {
+// rejection explains why the state machine has rejected a request.
+func (s *Service) rejection(channel string, status command.Status) error {
 	switch status {
 	case command.StaleSpec:
 		return errStaleSpec
 	case command.NoSuchChannel:
-		return refuse(NoChannel, "the channel was deleted during the request")
+		return reject(NoChannel, "the channel was deleted during the request")
 	case command.StaleEpoch:
-		return refuse(OffsetOwned, "one of the channel's sources has this name, and only that source may move its offsets")
+		return reject(OffsetOwned, "one of the channel's sources has this name, and only that source may move its offsets")
 	case command.TooMany:
-		return refuse(TooManyOffsets, "the channel cannot store an offset for another source and partition")
+		return reject(TooManyOffsets, "the channel cannot store an offset for another source and partition")
 	case command.DedupFull:
 		ch, _ := s.deps.Machine.Channel(channel)
 		return dedupFull(ch)
 	}
-	return refuse(Rejected, "%v", status)
+	return reject(Rejected, "%v", status)
 }
 
 // catchUp waits until this node has applied everything that was committed before the call.

@@ -4,13 +4,13 @@
 //
 // A [Request] takes these steps, in this order (request.go):
 //
-//  1. It enters. Its producer must be within its quota, and [Admission] must have room. Its work on the CPU is then
+//  1. It enters. Its producer must be within its quota, and [Admission] must have capacity. Its work on the CPU is then
 //     exempt from the limit on floods. The entrance now parses the body.
 //  2. Its events are kept: the reservation changes from the parser's buffers to the events.
 //  3. The sources of the events must be those of the producer.
 //  4. The producer's quota is charged.
 //  5. Package intake checks the events against the channel's spec.
-//  6. The disk, the log and the channel's backlog must have room (capacity.go).
+//  6. The disk, the log and the channel's backlog must have space (capacity.go).
 //  7. The events are encoded and committed, all or none (commit.go).
 //  8. Each event is counted once, whichever step has rejected it (metrics.go).
 //

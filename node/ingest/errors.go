@@ -19,7 +19,7 @@ func (e *Error) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// PoisonError is in the chain of an error if a request was refused only for its invalid events.
+// PoisonError is in the chain of an error if a request was rejected only for its invalid events.
 type PoisonError struct {
 	Err     error
 	Ordinal int // of the first one
@@ -44,13 +44,13 @@ const (
 	Rejected                         // the state machine gave an unexpected status
 
 	OverQuota      // the producer has used up its quota; Err is an *access.OverQuota
-	NoCapacity     // the running requests have reached a limit of Config, or the caller's share of it
+	NoCapacity     // the running requests have reached a limit of Config, or the caller's quota of it
 	Busy           // no core became free before the deadline
 	OutOfTime      // the deadline passed during the checks
-	StorageFull    // the disk or the log has no room
+	StorageFull    // the disk or the log is full
 	BacklogFull    // an emitter has too much undelivered
-	QuotaFull      // the channel has its share of the log or of the dead letters
-	DedupFull      // the channel's dedup window has no room
+	QuotaFull      // the channel has reached its quota of the log or of the dead letters
+	DedupFull      // the channel's dedup window is full
 	SpecChanged    // the channel's spec kept changing
 	SecretUnusable // this node cannot use a secret of the channel, and the other one did not match
 	NotInitialized // the cluster has no first entry yet
@@ -72,6 +72,6 @@ func MayBeCommitted(err error) bool {
 	return ReasonOf(err) == NoResult && (!known || failed.Outcome == cluster.Unknown)
 }
 
-func refuse(reason Reason, format string, args ...any) error {
+func reject(reason Reason, format string, args ...any) error {
 	return &Error{reason, fmt.Errorf(format, args...)}
 }

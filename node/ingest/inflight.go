@@ -9,14 +9,15 @@ import (
 
 // inFlight counts the bytes that this node has proposed for producers, until their results arrive.
 type inFlight struct {
-	// mu also covers the check for room, so that two requests cannot get the same room.
+	// mu also covers the check for capacity, so that two requests cannot get the same capacity.
 	mu        sync.Mutex
 	all       int64
 	byChannel map[uint64]int64
 }
 
-// takeRoom counts a command as in flight if checkCapacity allows it. After success the caller must call returnRoom.
-func (s *Service) takeRoom(ch fsm.ChannelInfo, bytes int64) error {
+// reserveCapacity counts a command as in flight if checkCapacity allows it. After success the caller must call
+// releaseCapacity.
+func (s *Service) reserveCapacity(ch fsm.ChannelInfo, bytes int64) error {
 	f := &s.inFlight
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -29,7 +30,7 @@ func (s *Service) takeRoom(ch fsm.ChannelInfo, bytes int64) error {
 	return nil
 }
 
-func (s *Service) returnRoom(ch fsm.ChannelInfo, bytes int64) {
+func (s *Service) releaseCapacity(ch fsm.ChannelInfo, bytes int64) {
 	f := &s.inFlight
 	f.mu.Lock()
 	defer f.mu.Unlock()

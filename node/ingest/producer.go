@@ -73,7 +73,7 @@ func (s *Service) latestChannel(ctx context.Context, name string) (fsm.ChannelIn
 	}
 	ch, ok := s.deps.Machine.Channel(name)
 	if !ok {
-		return ch, refuse(NoChannel, "there is no channel %.128q", name)
+		return ch, reject(NoChannel, "there is no channel %.128q", name)
 	}
 	return ch, nil
 }

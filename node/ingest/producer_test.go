@@ -158,12 +158,12 @@ func TestTheBacklogOfAnyEmitterStopsProducersOnlyAboveItsLimit(t *testing.T) {
 	ch := bed.Put(c)
 	backlog := spec.Size(bed.Emitter(c.Name, "slow").UnresolvedBytes)
 	for _, step := range []struct {
-		refuse bool
+		reject bool
 		limit  spec.Size
 		full   bool
 	}{{true, backlog, false}, {true, backlog - 1, true}, {false, backlog/9*8 + 9, false}, {false, backlog/9*8 - 1, true}} {
 		ch.Spec.Retention = spec.Retention{MaxUnresolved: step.limit}
-		if step.refuse {
+		if step.reject {
 			ch.Spec.Retention.OnUnresolved = spec.OnUnresolvedReject
 		}
 		_, err := s.EncodeRecords(t.Context(), nil, ch, oneEvent)

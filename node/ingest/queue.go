@@ -71,9 +71,9 @@ func (s *Service) enqueue(ctx context.Context, ch fsm.ChannelInfo, events []even
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
 		i := slices.IndexFunc(ch.Spec.Emitters, func(e spec.Emitter) bool { return e.Name == to && e.Queue != nil && !e.Draining })
 		if i < 0 {
-			return Receipt{}, refuse(NoChannel, "the queue %s/%s is draining or removed, so it takes no new events", ch.Name, to)
+			return Receipt{}, reject(NoChannel, "the queue %s/%s is draining or removed, so it takes no new events", ch.Name, to)
 		}
-		if policy == intake.Unchecked { // the backlog that a redrive shrinks must not refuse its copies
+		if policy == intake.Unchecked { // the backlog that a redrive shrinks must not reject its copies
 			ch.Spec.Emitters = ch.Spec.Emitters[i : i+1]
 		}
 		return s.commit(ctx, ch, nil, events, policy)

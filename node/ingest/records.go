@@ -11,7 +11,7 @@ import (
 )
 
 // EncodeRecords checks the records of a source, and appends them to the start of its command. Invalid records become
-// poison. An error means that the channel or the node has no room at the moment.
+// poison. An error means that the channel or the node has no capacity at the moment.
 func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error) {
 	bytes := bytesOf(records)
 	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes}); err != nil { // first, because a waiting source asks again and again

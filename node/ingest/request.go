@@ -20,9 +20,9 @@ type Producer struct {
 //
 // A Request belongs to one goroutine, and must not be copied after its first use.
 type Request struct {
-	service  *Service
-	producer Producer // zero for a webhook
-	room     Reservation
+	service     *Service
+	producer    Producer // zero for a webhook
+	reservation Reservation
 	// awaitsEvents is true until a producer's request has handed over its events.
 	awaitsEvents bool
 }
@@ -34,42 +34,44 @@ func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
 		s.events.countRejected(unreadRequest)
 		return Request{}, &Error{OverQuota, over}
 	}
-	room, ok := s.Producers.Enter(p.Actor.Name)
+	reservation, ok := s.Producers.Enter(p.Actor.Name)
 	if !ok {
 		s.events.countRejected(unreadRequest)
 		return Request{}, s.NoCapacityError()
 	}
 	cores.Exempt(ctx)
-	return Request{service: s, producer: p, room: room, awaitsEvents: true}, nil
+	return Request{service: s, producer: p, reservation: reservation, awaitsEvents: true}, nil
 }
 
-// EnterWebhook is Enter for an inbound webhook from an address. While there is no room it calls makeRoom, and gives up
-// when that reports false. Anyone can send a webhook, so none is counted before its signature is verified.
-func (s *Service) EnterWebhook(address string, makeRoom func() bool) (Request, error) {
+// EnterWebhook is Enter for an inbound webhook from an address. While there is no capacity it calls freeCapacity, and
+// gives up when that reports false. Anyone can send a webhook, so none is counted before its signature is verified.
+func (s *Service) EnterWebhook(address string, freeCapacity func() bool) (Request, error) {
 	for {
-		if room, ok := s.Webhooks.Enter(address); ok {
-			return Request{service: s, room: room}, nil
+		if reservation, ok := s.Webhooks.Enter(address); ok {
+			return Request{service: s, reservation: reservation}, nil
 		}
-		if !makeRoom() {
+		if !freeCapacity() {
 			return Request{}, s.NoCapacityError()
 		}
 	}
 }
 
 // Body wraps the body of the request, so that its parser reserves memory and CPU time.
-func (r *Request) Body(ctx context.Context, body io.Reader) Body { return r.room.Body(ctx, body) }
+func (r *Request) Body(ctx context.Context, body io.Reader) Body {
+	return r.reservation.Body(ctx, body)
+}
 
 // RejectBody charges a producer for a body that could not be read or parsed.
 func (r *Request) RejectBody(ctx context.Context) {
 	cores.Wasted(ctx)
-	r.producer.Access.Charge(r.producer.Actor, unreadRequest, r.room.bodyBytes())
+	r.producer.Access.Charge(r.producer.Actor, unreadRequest, r.reservation.bodyBytes())
 }
 
 // admit keeps a producer's events in memory, checks their sources, and charges the quota. The quota also pays for the
 // malformed events, which the entrance has left out. admit returns the bytes that it has charged.
 func (r *Request) admit(ctx context.Context, channel string, offset *event.Offset, events []event.Event, malformed int) (int64, error) {
 	r.awaitsEvents = false
-	bytes, ok := r.room.keep(ctx, events)
+	bytes, ok := r.reservation.keep(ctx, events)
 	if !ok {
 		return 0, r.service.NoCapacityError()
 	}
@@ -95,5 +97,5 @@ func (r *Request) Leave() {
 	if r.awaitsEvents {
 		r.service.events.countRejected(unreadRequest)
 	}
-	r.room.Leave()
+	r.reservation.Leave()
 }

@@ -10,7 +10,7 @@ import (
 	"penstock/internal/cores"
 )
 
-// ErrNoCapacity means that running requests use all of limits.in_flight_bytes, or all of the caller's share.
+// ErrNoCapacity means that running requests use all of limits.in_flight_bytes, or all of the caller's quota.
 var ErrNoCapacity = errors.New("no capacity for the body")
 
 // Reservation is the memory counted for one body. It grows as bytes arrive and ignores Content-Length, so a slow
@@ -33,22 +33,22 @@ const (
 // bodyBytes is a lower bound for the uncompressed size of the body. Call it right after parsing.
 func (r *Reservation) bodyBytes() int64 { return max(r.read, (r.bytes-bufferExtra)/bufferRatio) }
 
-// Resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the share, and
+// Resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the quota, and
 // the node's only body may exceed the limit, because a retry would not help.
 func (r *Reservation) Resize(size int64) bool {
 	a, more := r.of, size-r.bytes
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	own, free := a.mu.shares[r.caller], a.mu.maxBytes-a.mu.bytes-more
+	own, free := a.mu.usages[r.caller], a.mu.maxBytes-a.mu.bytes-more
 	inReserve := own.bytes+more > smallBody && free < a.mu.maxBytes/reserveRatio
 	overLimit := a.mu.bytes > r.bytes && (free < 0 || inReserve)
-	overShare := own.bytes > r.bytes && own.bytes+more > shareRatio*free
-	if more > 0 && (overLimit || overShare) {
+	overQuota := own.bytes > r.bytes && own.bytes+more > quotaRatio*free
+	if more > 0 && (overLimit || overQuota) {
 		return false
 	}
 	own.bytes += more
 	a.mu.bytes += more
-	a.mu.shares[r.caller] = own
+	a.mu.usages[r.caller] = own
 	r.bytes = size
 	return true
 }
@@ -89,18 +89,18 @@ func (r *Reservation) Leave() {
 	defer a.mu.Unlock()
 	a.mu.requests--
 	a.mu.bytes -= r.bytes
-	if own := a.mu.shares[r.caller]; own.requests > 1 {
-		a.mu.shares[r.caller] = share{own.requests - 1, own.bytes - r.bytes}
+	if own := a.mu.usages[r.caller]; own.requests > 1 {
+		a.mu.usages[r.caller] = usage{own.requests - 1, own.bytes - r.bytes}
 	} else {
-		delete(a.mu.shares, r.caller)
+		delete(a.mu.usages, r.caller)
 	}
 }
 
 // Body lets the parser reserve memory (event.Allocator) and CPU time (event.Worker) before it uses them.
 type Body struct {
 	io.Reader
-	ctx  context.Context
-	room *Reservation
+	ctx         context.Context
+	reservation *Reservation
 }
 
 // Body wraps the body of the request. It charges its work to the core that ctx holds.
@@ -109,7 +109,7 @@ func (r *Reservation) Body(ctx context.Context, body io.Reader) Body { return Bo
 // Read implements io.Reader.
 func (b Body) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p)
-	b.room.read += int64(n)
+	b.reservation.read += int64(n)
 	return n, err
 }
 
@@ -118,9 +118,9 @@ func (b Body) Work(n int) error { return cores.Spend(b.ctx, n) }
 
 // Grow implements event.Allocator.
 func (b Body) Grow(buffer []byte, size int) ([]byte, error) {
-	if !b.room.Resize(b.room.bytes + int64(size-cap(buffer))) {
+	if !b.reservation.Resize(b.reservation.bytes + int64(size-cap(buffer))) {
 		return nil, ErrNoCapacity
 	}
-	b.room.buffer = int64(size)
-	return b.room.body.grow(buffer, size), nil
+	b.reservation.buffer = int64(size)
+	return b.reservation.body.grow(buffer, size), nil
 }

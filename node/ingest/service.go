@@ -54,8 +54,8 @@ type Config struct {
 type Service struct {
 	// Producers admits the requests of callers with a credential.
 	Producers *Admission
-	// Webhooks admits inbound webhooks, with a quarter of the limits. The node must read a stranger's body before it
-	// can verify the signature, so these requests must not take the room of producers.
+	// Webhooks admits inbound webhooks, with a quarter of the limits. The node must read an unauthenticated body before it
+	// can verify the signature, so these requests must not take the capacity of producers.
 	Webhooks *Admission
 	// Unverified admits large requests to the SQS port until their signature is verified, with half of the limits.
 	Unverified *Admission
@@ -66,7 +66,7 @@ type Service struct {
 	inFlight       inFlight
 	events         eventCounters
 	secretWarnings rate.Sometimes
-	forStrangers   sharedCatchUp
+	forAnonymous   sharedCatchUp
 }
 
 // New returns a Service and registers its metrics.
@@ -100,7 +100,7 @@ func (s *Service) Limits() event.Limits { return s.cfg.Load().Limits }
 // ErrNoCapacity.
 func (s *Service) NoCapacityError() error {
 	cfg := s.cfg.Load()
-	return refuse(NoCapacity, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its quota",
+	return reject(NoCapacity, "this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its quota",
 		cfg.InFlight, cfg.InFlightBytes)
 }
 

@@ -48,7 +48,7 @@ func TestAcceptChecksEventsAgainAfterTheSpecHasChanged(t *testing.T) {
 func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
 	for _, c := range []struct {
 		before, after []string
-		refused       bool
+		rejected      bool
 	}{{nil, []string{"/id"}, true}, {[]string{"/id"}, nil, true}, {[]string{"/id"}, []string{"/other"}, false}} {
 		s, bed, _ := newService(t)
 		changed := orders
@@ -58,11 +58,11 @@ func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
 		bed.Put(changed)
 
 		_, err := s.accept(t.Context(), old, nil, oneEvent)
-		if c.refused {
+		if c.rejected {
 			require.Equal(t, SpecChanged, ReasonOf(err), "%+v: %v", c, err)
 		}
 		now, _ := bed.Machine.Channel(orders.Name)
-		require.Equal(t, c.refused, now.Accepted == 0, "%+v: %v", c, err)
+		require.Equal(t, c.rejected, now.Accepted == 0, "%+v: %v", c, err)
 	}
 }
 

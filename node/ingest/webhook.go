@@ -19,18 +19,18 @@ type WebhookReceipt struct {
 	Receipt
 	// Scheme is the signature scheme that verified it.
 	Scheme string
-	// Challenge is set if the sender only tests the URL. It holds the answer, and nothing was committed.
+	// Challenge is set if the sender only tests the URL. It holds the response, and nothing was committed.
 	Challenge *string
 }
 
 // WebhookChannel looks up a channel that takes inbound webhooks. On a miss it catches up and looks again, but all
-// callers share one catch-up a second. Its error does not tell a stranger whether the channel exists.
+// callers share one catch-up a second. Its error does not tell an unauthenticated caller whether the channel exists.
 func (s *Service) WebhookChannel(ctx context.Context, name string) (fsm.ChannelInfo, error) {
 	if ch, err := s.localWebhookChannel(name); err == nil {
 		return ch, nil
 	}
 	cores.Leave(ctx) // the catch-up may be that of another request
-	if err := s.forStrangers.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
+	if err := s.forAnonymous.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
 		return fsm.ChannelInfo{}, &Error{NotCaughtUp, err}
 	}
 	return s.localWebhookChannel(name)
@@ -46,7 +46,7 @@ func (s *Service) latestWebhookChannel(ctx context.Context, name string) (fsm.Ch
 func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 	ch, _ := s.deps.Machine.Channel(name)
 	if ch.Spec.Inbound == nil {
-		return ch, refuse(NoChannel, "no channel of this name has an inbound part")
+		return ch, reject(NoChannel, "no channel of this name has an inbound part")
 	}
 	return ch, nil
 }
@@ -54,8 +54,8 @@ func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 // AcceptWebhook verifies the signature of an inbound webhook, and commits its events, like Accept. ch is a result
 // of WebhookChannel. An invalid event becomes poison, because the sender would never correct it.
 //
-// If the webhook becomes several events, they may need more room. makeRoom is then called as in EnterWebhook.
-func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request inbound.Request, makeRoom func() bool) (WebhookReceipt, error) {
+// If the webhook becomes several events, they may need more capacity. freeCapacity is then called as in EnterWebhook.
+func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request inbound.Request, freeCapacity func() bool) (WebhookReceipt, error) {
 	s := r.service
 	var events []event.Event // none before the signature is verified
 	latest := func() (fsm.ChannelInfo, error) { return s.latestWebhookChannel(ctx, ch.Name) }
@@ -65,8 +65,8 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 		}
 		receipt.Scheme = ch.Spec.Inbound.Scheme
 		message := request.Message(&ch.Spec)
-		if answer, ok := message.Challenge(); ok {
-			receipt.Challenge = &answer
+		if response, ok := message.Challenge(); ok {
+			receipt.Challenge = &response
 			return receipt, nil
 		}
 		events = message.Events(s.Limits(), NewID)
@@ -75,10 +75,10 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 			return receipt, nil
 		}
 		event.AddTrace(events, event.TraceOfHeader(request.Header))
-		if err := r.keepElements(ctx, events, makeRoom); err != nil {
+		if err := r.keepElements(ctx, events, freeCapacity); err != nil {
 			return receipt, err
 		}
-		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so a stranger causes none
+		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so an unauthenticated caller causes none
 		return receipt, err
 	})
 	s.events.count(len(events), &receipt.RequestResult, err)
@@ -87,13 +87,13 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 
 // keepElements takes memory and a core for the events of a split body. Thousands of short elements cost far more than
 // the size of the body suggests. The body stays reserved, because the next try verifies it again.
-func (r *Request) keepElements(ctx context.Context, events []event.Event, makeRoom func() bool) error {
+func (r *Request) keepElements(ctx context.Context, events []event.Event, freeCapacity func() bool) error {
 	if len(events) == 1 {
 		return nil
 	}
 	size := bytesOf(events)
-	for !r.room.raise(size) {
-		if !makeRoom() {
+	for !r.reservation.raise(size) {
+		if !freeCapacity() {
 			return r.service.NoCapacityError()
 		}
 	}
@@ -115,7 +115,7 @@ func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inboun
 		anonymous.MarkAuthenticated(ctx)
 		return nil
 	case unusable != nil:
-		return refuse(SecretUnusable, "this node cannot use a secret of the channel; its log has the reason")
+		return reject(SecretUnusable, "this node cannot use a secret of the channel; its log has the reason")
 	default:
 		return &Error{BadSignature, err}
 	}

@@ -74,7 +74,7 @@ func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 		for range 2 {
 			_, err := s.WebhookChannel(t.Context(), orders.Name)
 			require.Equal(t, NotCaughtUp, ReasonOf(err))
-			time.Sleep(strangerCatchUp / 2)
+			time.Sleep(anonymousCatchUp / 2)
 		}
 		require.EqualValues(t, 1, bed.ReadIndexCalls.Load())
 
@@ -89,12 +89,12 @@ func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 func TestStrangersShareASlowCatchUpThatNoneOfThemCanCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shared sharedCatchUp
-		slow := func(ctx context.Context) (uint64, error) { time.Sleep(3 * strangerCatchUp); return 0, ctx.Err() }
+		slow := func(ctx context.Context) (uint64, error) { time.Sleep(3 * anonymousCatchUp); return 0, ctx.Err() }
 		second := func(context.Context) (uint64, error) { return 0, errors.New("a second catch-up") }
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		go func() { _ = shared.do(gone, slow) }()
-		time.Sleep(2 * strangerCatchUp)
+		time.Sleep(2 * anonymousCatchUp)
 		require.ErrorIs(t, shared.do(gone, second), context.Canceled)
 		require.NoError(t, shared.do(t.Context(), second))
 	})

@@ -32,7 +32,7 @@ type Request struct {
 
 	parameters
 	path       string
-	invocation string // the same in each repeat by an SDK
+	invocation string // the same in each retry by an SDK
 	trace      event.Trace
 }
 

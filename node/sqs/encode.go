@@ -18,7 +18,7 @@ type Response struct {
 	RequestID string
 }
 
-// Encode writes the body of an answer to r, sets its headers, and returns its status.
+// Encode writes the body of a response to r, sets its headers, and returns its status.
 func Encode(body *bytes.Buffer, h http.Header, r *http.Request, a Response) (status int) {
 	h["X-Amzn-Requestid"] = []string{a.RequestID}
 	if speaksJSON(r) {
@@ -32,7 +32,7 @@ func Encode(body *bytes.Buffer, h http.Header, r *http.Request, a Response) (sta
 	return http.StatusOK
 }
 
-// All answers share these values, so nothing may change their elements.
+// All responses share these values, so nothing may change their elements.
 var typeJSON, typeXML = []string{"application/x-amz-json-1.0"}, []string{"text/xml"}
 
 func (k Kind) fault() string {

@@ -16,9 +16,9 @@ type Engine interface {
 	Messages
 }
 
-// Directory finds and changes queues. It refuses a caller without the role.
+// Directory finds and changes queues. It rejects a caller without the role.
 type Directory interface {
-	// Queue finds a queue for a use. It answers with NoQueue only after a linearizable read.
+	// Queue finds a queue for a use. It responds with NoQueue only after a linearizable read.
 	Queue(ctx context.Context, name string, use Use) (Queue, error)
 	// Queues returns all that the caller may describe.
 	Queues(ctx context.Context) ([]Queue, error)
@@ -60,7 +60,7 @@ type Queue struct {
 	Ref     delivery.EmitterRef
 }
 
-// Sent is a committed event, or the reason why the channel has refused it alone.
+// Sent is a committed event, or the reason why the channel has rejected it alone.
 type Sent struct {
 	ID        string
 	Position  event.Position

@@ -19,7 +19,7 @@ func plain(name string) Kind     { return Kind{name, name, http.StatusBadRequest
 func prefixed(name string) Kind  { return Kind{name, legacy + name, http.StatusBadRequest} }
 func forbidden(name string) Kind { return Kind{name, name, http.StatusForbidden} }
 
-// The kinds. SDKs repeat a request after Throttled and Unavailable.
+// The kinds. SDKs retry a request after Throttled and Unavailable.
 var (
 	NoQueue      = Kind{"QueueDoesNotExist", legacy + "NonExistentQueue", http.StatusBadRequest}
 	InvalidValue = Kind{"InvalidParameterValueException", "InvalidParameterValue", http.StatusBadRequest}
@@ -48,7 +48,7 @@ var (
 	batchTooLong     = prefixed("BatchRequestTooLong")
 )
 
-// Error is a refusal on its way to the client.
+// Error is a rejection on its way to the client.
 type Error struct {
 	Kind
 	Message string

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// fifoWindow is that of SQS. A standard queue only has to outlast the repeats of an SDK.
+	// fifoWindow is that of SQS. A standard queue only has to outlast the retries of an SDK.
 	fifoWindow     = spec.Duration(5 * time.Minute)
 	standardWindow = spec.Duration(2 * time.Minute)
 

@@ -23,7 +23,7 @@ type messageAttribute struct {
 	DataType    string
 	StringValue string `json:",omitempty"`
 	BinaryValue []byte `json:",omitempty"`
-	// SQS has reserved these, and refuses them.
+	// SQS has reserved these, and rejects them.
 	StringListValues, BinaryListValues []string `json:",omitempty"`
 }
 

@@ -23,10 +23,10 @@ func parseForm(text string) (map[string]string, error) {
 		rawName, rawValue, _ := strings.Cut(pair, "=")
 		name, badName := url.QueryUnescape(rawName)
 		value, badValue := url.QueryUnescape(rawValue)
-		switch _, repeated := values[name]; {
+		switch _, duplicate := values[name]; {
 		case badName != nil || badValue != nil:
 			return nil, InvalidValue.Errorf("%.200q: %v", rawName, cmp.Or(badName, badValue))
-		case repeated:
+		case duplicate:
 			return nil, InvalidValue.Errorf("%.200q: is given more than once", name)
 		case len(values) == maxValues:
 			return nil, InvalidValue.Errorf("the request has more than %d values", maxValues)
@@ -99,7 +99,7 @@ func (f form) list(name string) (items []form) {
 		if byNumber[n].values == nil {
 			byNumber[n] = form{f.path + name + "." + strconv.Itoa(n) + ".", map[string]string{}, f.err}
 		}
-		if _, repeated := byNumber[n].values[field]; repeated {
+		if _, duplicate := byNumber[n].values[field]; duplicate {
 			f.fail(name, "two items have the same number")
 		}
 		byNumber[n].values[field] = value
@@ -135,7 +135,7 @@ func (f form) attributes(name string) messageAttributes {
 
 func mapOf[V any](items []form, key string, value func(form) V) (all map[string]V) {
 	for _, item := range items {
-		if _, repeated := all[item.values[key]]; repeated {
+		if _, duplicate := all[item.values[key]]; duplicate {
 			item.fail(key, "an earlier item has the same one")
 		}
 		if all == nil {

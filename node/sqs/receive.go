@@ -93,14 +93,14 @@ func (c *call) settle(ctx context.Context, entries []entry, acknowledge bool) ([
 			valid = append(valid, &results[i])
 		}
 	}
-	refusals, err := c.engine.Settle(ctx, c.queue, all)
-	for i, refusal := range refusals {
-		switch gone := errors.Is(refusal, ErrNotPending); {
-		case refusal == nil, gone && acknowledge:
-		case errors.Is(refusal, ErrHandle), gone && len(c.Entries) > 0: // clients rely on this oddity of a batch
-			valid[i].err = invalidHandle.Errorf("ReceiptHandle: %v", refusal)
+	rejections, err := c.engine.Settle(ctx, c.queue, all)
+	for i, rejection := range rejections {
+		switch gone := errors.Is(rejection, ErrNotPending); {
+		case rejection == nil, gone && acknowledge:
+		case errors.Is(rejection, ErrHandle), gone && len(c.Entries) > 0: // clients rely on this oddity of a batch
+			valid[i].err = invalidHandle.Errorf("ReceiptHandle: %v", rejection)
 		default:
-			valid[i].err = InvalidValue.Errorf("ReceiptHandle: %v", refusal)
+			valid[i].err = InvalidValue.Errorf("ReceiptHandle: %v", rejection)
 		}
 	}
 	return results, err

@@ -104,7 +104,7 @@ func (c *call) eventOf(m *entry, body []byte, digests *entryResult) event.Event 
 	return e
 }
 
-// identify sets the id by which the channel finds duplicates. On a standard queue those are the repeats of an SDK after
+// identify sets the id by which the channel finds duplicates. On a standard queue those are the retries of an SDK after
 // an unknown result. The content counts too, so a client that never changes its header loses no other message.
 func (c *call) identify(e *event.Event, m *entry, digests *entryResult) {
 	switch {

@@ -26,7 +26,7 @@ type Signature struct {
 const (
 	algorithm  = "AWS4-HMAC-SHA256"
 	dateLayout = "20060102T150405Z"
-	// maxSkew is also the time for which an eavesdropper can repeat a request.
+	// maxSkew is also the time for which an eavesdropper can replay a request.
 	maxSkew        = 15 * time.Minute
 	maxRegionBytes = 64
 )
@@ -81,7 +81,7 @@ func signingKey(secret, scope string) []byte {
 	return key
 }
 
-// Verify returns nil if the holder of the secret has signed this request with this body, at about this time.
+// Verify returns nil if the owner of the secret has signed this request with this body, at about this time.
 func (v Verifier) Verify(s Signature, secret string, r *http.Request, body []byte, now time.Time) error {
 	stamp := r.Header.Get("X-Amz-Date")
 	signed, err := time.Parse(dateLayout, stamp)

@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	// The epoch is the high part of Raft's term, so that index and term identify an entry across holders.
+	// The epoch is the high part of Raft's term, so that index and term identify an entry across active nodes.
 	termBits = 16
-	// releaseWithin limits each of the last two writes of a stopping holder.
+	// releaseWithin limits each of the last two writes of a stopping active node.
 	releaseWithin = 3 * time.Second
 	// soleElection is short, because the only voter waits for nobody.
 	soleElection = 50 * time.Millisecond
@@ -142,7 +142,7 @@ func (b *inBucket) becomeVoter(ctx context.Context) error {
 }
 
 // reassign raises the epoch of every emitter and source. The owner's name never changes here, so a destination
-// could not otherwise tell this process from a former holder that wakes up.
+// could not otherwise tell this process from a former active node that wakes up.
 func (b *inBucket) reassign(term uint64) error {
 	m := b.local.Machine
 	var commands [][]byte

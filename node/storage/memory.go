@@ -9,7 +9,7 @@ import (
 // Ten million producer ids take half a gigabyte of pointer-free arrays. Collecting them is nearly free, but
 // letting the heap double first wastes as much memory again. So heap growth is limited in bytes.
 const (
-	heapRoom      = 256 << 20
+	heapHeadroom  = 256 << 20
 	loadPercent   = 25 // while the state is loaded
 	leastPercent  = 20
 	usualPercent  = 100
@@ -33,5 +33,5 @@ func gcPercent(live uint64) int {
 	if live == 0 {
 		return usualPercent
 	}
-	return int(min(max(heapRoom*100/live, leastPercent), usualPercent))
+	return int(min(max(heapHeadroom*100/live, leastPercent), usualPercent))
 }

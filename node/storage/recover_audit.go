@@ -37,7 +37,7 @@ func (s *Storage) auditRecovery(ctx context.Context, trail *audit.Trail, due str
 	if err != nil {
 		s.log.Error("cannot read a recovery report; its audit record will have no details", "file", due, "error", err)
 	}
-	act := audit.Action{
+	action := audit.Action{
 		Actor: r.Actor, Name: "cluster.recover", Reason: r.Reason, RequestID: filepath.Base(strings.TrimSuffix(due, auditDue)), Targets: []string{s.cfg.Node.ID},
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -53,7 +53,7 @@ func (s *Storage) auditRecovery(ctx context.Context, trail *audit.Trail, due str
 	if r.NewClusterID == "" {
 		result, detail = fsm.AuditUnknown, "begun "+detail+"; it was cut short, or failed"
 	}
-	if err := trail.Do(ctx, act, func([16]byte) (string, string) { return result, detail }); err != nil {
+	if err := trail.Do(ctx, action, func([16]byte) (string, string) { return result, detail }); err != nil {
 		s.log.Warn("cannot write the audit record of a recovery; retrying", "error", err)
 		return false
 	}

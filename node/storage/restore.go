@@ -26,7 +26,7 @@ type RestoreReport struct {
 }
 
 // Restore fills an empty data directory from a backup, offline. The node becomes the only voter of a new cluster.
-// It is safe to repeat after a failure or a crash. fatal must end the process after a disk fault.
+// It is safe to retry after a failure or a crash. fatal must end the process after a disk fault.
 func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOptions, log *slog.Logger,
 	fatal func(exitCode int, err error),
 ) (report RestoreReport, err error) {

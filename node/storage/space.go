@@ -27,7 +27,7 @@ func freeAtStart(dir datadir.Dir) error {
 	return errors.Join(vfs.RemoveAll(dir.FS, dir.Join(startReserveName)), vfs.RemoveAll(dir.FS, filepath.Join(dir.Join(logDir), "reserve")))
 }
 
-// keepStartReserve recreates the startup reserve if there is room.
+// keepStartReserve recreates the startup reserve if there is space.
 func (s *Storage) keepStartReserve() {
 	if s.Dir.Has(startReserveName) || s.WAL.Stats().LowWater {
 		return
@@ -38,7 +38,7 @@ func (s *Storage) keepStartReserve() {
 	}
 }
 
-// SpaceForState returns the bytes available to a checkpoint or snapshot. It leaves room for one log segment and
+// SpaceForState returns the bytes available to a checkpoint or snapshot. It leaves space for one log segment and
 // the log's reserve, because the log cannot wait for space. The final checkpoint may use everything.
 func (s *Storage) SpaceForState() int64 {
 	free, err := vfs.FreeBytes(s.Dir.FS, s.Dir.Path)

@@ -69,7 +69,7 @@ func failureOfIngest(err error) string {
 		return "unknown-outcome"
 	case proposed:
 		return "not-committed"
-	case errors.Is(err, context.Canceled): // a source stops, perhaps after a try without an answer
+	case errors.Is(err, context.Canceled): // a source stops, perhaps after a try without a response
 		return "cut-off"
 	}
 	return "rejected"

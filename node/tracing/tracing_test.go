@@ -50,13 +50,13 @@ func batchOf(parents ...string) *sink.Batch {
 // destination notes the context of its last attempt.
 type destination struct {
 	sink.Sink
-	answer sink.Result
-	saw    event.Trace
+	response sink.Result
+	saw      event.Trace
 }
 
 func (d *destination) Deliver(_ context.Context, b *sink.Batch) sink.Result {
 	d.saw = b.Trace()
-	return d.answer
+	return d.response
 }
 
 func attributesOf(span sdk.ReadOnlySpan) map[string]any {
@@ -129,10 +129,10 @@ func TestAFailedIngestSaysWhetherItMayBeCommittedAndQuotesNothing(t *testing.T) 
 
 func TestAnAttemptIsTheParentThatItsDestinationSees(t *testing.T) {
 	tracer, spans := recording(sdk.NeverSample())
-	to := &destination{answer: sink.Result{Status: 503, Class: delivery.ClassTransient, Reason: "hidden"}}
+	to := &destination{response: sink.Result{Status: 503, Class: delivery.ClassTransient, Reason: "hidden"}}
 	b := batchOf(parent(1, "01"))
 	b.Prior.Attempts = 2
-	require.Equal(t, to.answer, tracer.Sink(to, "orders", "billing").Deliver(t.Context(), b))
+	require.Equal(t, to.response, tracer.Sink(to, "orders", "billing").Deliver(t.Context(), b))
 
 	span := spans.Ended()[0]
 	require.Equal(t, "deliver orders", span.Name())

@@ -65,21 +65,21 @@ func (l *Login) End(ctx context.Context, code, state, verifier string) (string, 
 	if client.ClientSecret == "" {
 		client.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
-	answer, err := client.Exchange(ctx, code, oauth2.VerifierOption(verifier))
-	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the rest of its text may quote the secret
-		return "", fmt.Errorf("exchange the code: the issuer returned %d %.64q", refused.Response.StatusCode, refused.ErrorCode)
+	response, err := client.Exchange(ctx, code, oauth2.VerifierOption(verifier))
+	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the rest of its text may quote the secret
+		return "", fmt.Errorf("exchange the code: the issuer returned %d %.64q", rejected.Response.StatusCode, rejected.ErrorCode)
 	}
 	if err != nil {
 		return "", fmt.Errorf("exchange the code: %w", err)
 	}
-	token, _ := answer.Extra("id_token").(string)
+	token, _ := response.Extra("id_token").(string)
 	if nonceOf(token) != state {
 		return "", errors.New("the issuer's response has no ID token with the nonce of this login")
 	}
 	return token, nil
 }
 
-// client asks only for the scopes that the issuer lists, because some issuers refuse a login with an unknown one.
+// client asks only for the scopes that the issuer lists, because some issuers reject a login with an unknown one.
 func (l *Login) client(ctx context.Context) (oauth2.Config, error) {
 	if d := l.discovered.Load(); d != nil && time.Since(d.at) < discoveryLife {
 		return d.client, nil

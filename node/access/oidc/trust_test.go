@@ -179,16 +179,16 @@ func TestANodeRefusesAnIssuerThatAnAttackerCouldImitate(t *testing.T) {
 }
 
 // answering is a transport that answers every request with this status.
-type answering int
+type responding int
 
-func (a answering) RoundTrip(*http.Request) (*http.Response, error) {
+func (a responding) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: int(a), Body: io.NopCloser(strings.NewReader(`{"keys":[]}`))}, nil
 }
 
 func TestKeysTravelInPlainTextOnlyOnLoopbackAndAnErrorPageHasNone(t *testing.T) {
 	for _, c := range []struct {
 		url              string
-		status           answering
+		status           responding
 		allowHTTP, taken bool
 	}{
 		{"https://id.example", 200, false, true}, {"https://id.example", 500, false, false}, {"https://id.example", 404, false, false},

@@ -51,7 +51,7 @@ func (c *Checker) Admit(q peer.Request) error {
 	}
 	kind, body, err := command.Split(q.Body)
 	if err != nil {
-		return nil // fsm.Check refuses it next, with an error that lets the client retry after an upgrade
+		return nil // fsm.Check rejects it next, with an error that lets the client retry after an upgrade
 	}
 	if kind == command.KindRequest && len(q.Grant) == 0 && q.Member {
 		return c.checkOwnRequest(q.From, body)
@@ -117,10 +117,10 @@ func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, 
 func (c *Checker) checkRequest(from string, a access.Actor, channel string, body []byte) error {
 	request, err := event.DecodeRequest(body)
 	if err != nil {
-		return nil // fsm.Check or the state machine refuses it
+		return nil // fsm.Check or the state machine rejects it
 	}
-	// An unknown channel is deleted, and the state machine refuses the request. Or the sender has applied its
-	// creation a moment before this node, and a refusal would hit an honest producer.
+	// An unknown channel is deleted, and the state machine rejects the request. Or the sender has applied its
+	// creation a moment before this node, and a rejection would hit an honest producer.
 	if name, ok := c.nameOf(request.Header().ChannelIndex); ok && name != channel {
 		return fmt.Errorf("%w: the batch is for channel %q, its grant for %.128q", access.ErrForbidden, name, channel)
 	}
@@ -139,7 +139,7 @@ func (c *Checker) checkRequest(from string, a access.Actor, channel string, body
 // no token: inbound webhooks, or the copies for a queue.
 func (c *Checker) checkOwnRequest(from string, body []byte) error {
 	if request, err := event.DecodeRequest(body); err == nil {
-		// If the versions differ, the state machine refuses the request as stale, or the sender is a moment ahead.
+		// If the versions differ, the state machine rejects the request as stale, or the sender is a moment ahead.
 		ch, ok := c.channels.ChannelByIndex(request.Header().ChannelIndex)
 		if !ok || ch.Version != request.Header().SpecVersion || ch.Spec.Inbound != nil || ch.Spec.HasQueue() {
 			return nil

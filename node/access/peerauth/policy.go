@@ -6,7 +6,7 @@ import (
 	"penstock/node/access"
 )
 
-// policy says who may send a command or call a method. The zero value refuses everyone.
+// policy says who may send a command or call a method. The zero value rejects everyone.
 type policy struct {
 	roles   []access.Role // a client needs one of these; without any, no client may
 	nodes   bool          // a node may send it on its own behalf, without a grant
@@ -73,9 +73,9 @@ var methods = map[string]policy{
 	"dlq.replay":         {roles: operator},
 	"emitter.retry":      {roles: operator},
 	"emitter.test":       {roles: operator},
-	"node.report":        {nodes: true}, // all clients share one answer
+	"node.report":        {nodes: true}, // all clients share one response
 	"node.history":       {roles: viewer},
-	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of answers for the groups of dead letters
+	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of responses for the groups of dead letters
 	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started
 	"dlq.attempts":       {roles: viewer, nodes: true},
 

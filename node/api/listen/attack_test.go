@@ -94,7 +94,7 @@ func TestPipelinedRequestsTakeTurns(t *testing.T) {
 		serve := func() (net.Conn, *bufio.Reader, *Listener) {
 			l := bubble.Listen(t, "127.0.0.1:0")
 			limited := Limit(l, Limits{10, 0, 10, 0})
-			limited.strangers = anonymous.NewBudget(1)
+			limited.anonymousCPU = anonymous.NewBudget(1)
 			server := &httptest.Server{Listener: limited, Config: &http.Server{
 				ConnContext: ConnContext,
 				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { anonymous.MarkAuthenticated(r.Context()) }),
@@ -105,28 +105,28 @@ func TestPipelinedRequestsTakeTurns(t *testing.T) {
 			c := bubble.Dial(t, l.Addr().String())
 			return c, bufio.NewReader(c), limited
 		}
-		exchange := func(c net.Conn, answers *bufio.Reader, n int) {
+		exchange := func(c net.Conn, responses *bufio.Reader, n int) {
 			_, err := io.WriteString(c, strings.Repeat(request, n))
 			require.NoError(t, err)
 			for range n {
-				answer, err := http.ReadResponse(answers, nil)
+				response, err := http.ReadResponse(responses, nil)
 				require.NoError(t, err)
-				require.Equal(t, 200, answer.StatusCode)
+				require.Equal(t, 200, response.StatusCode)
 			}
 		}
 
-		c, answers, l := serve()
-		exchange(c, answers, 1)
-		first := l.strangers.Waited()
+		c, responses, l := serve()
+		exchange(c, responses, 1)
+		first := l.anonymousCPU.Waited()
 		for range 100 {
-			exchange(c, answers, 1)
+			exchange(c, responses, 1)
 		}
-		require.Equal(t, first, l.strangers.Waited(), "no request took a turn")
+		require.Equal(t, first, l.anonymousCPU.Waited(), "no request took a turn")
 
 		// These cost 100 ms. An eighth of a core earns that in 800 ms, of which 500 ms were saved up.
 		began := time.Now()
-		exchange(c, answers, requests)
+		exchange(c, responses, requests)
 		require.Greater(t, time.Since(began), 250*time.Millisecond)
-		require.Greater(t, l.strangers.Waited(), first)
+		require.Greater(t, l.anonymousCPU.Waited(), first)
 	})
 }

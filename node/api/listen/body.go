@@ -7,10 +7,10 @@ import (
 )
 
 // linger is the time for which the node takes a body that nobody wants. Closing at once would send a reset, which can
-// destroy the answer.
+// destroy the response.
 const linger = 500 * time.Millisecond
 
-// skipUnreadBody keeps net/http from waiting for the rest of a body, which it does before and after it answers. A
+// skipUnreadBody keeps net/http from waiting for the rest of a body, which it does before and after it responds. A
 // handler that reads the body must set its own read deadline.
 func skipUnreadBody(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -68,8 +68,8 @@ func (c *limitedConn) inputWaits() (waits bool) {
 	return waits
 }
 
-// beginRequest protects the connection from eviction, unless the request is safe to repeat: a read, or a login, whose
-// body any stranger may send slowly.
+// beginRequest protects the connection from eviction, unless the request is safe to retry: a read, or a login, whose
+// body any unauthenticated caller may send slowly.
 //
 // The request's context ends with the connection. The context of net/http does not: it misses the end if the client has
 // pipelined another request, and it ends early if the client closes only its sending side.
@@ -115,7 +115,7 @@ func (c *limitedConn) Close() error {
 	return err
 }
 
-// CloseWrite lets the server end an answer without a reset while the client still sends.
+// CloseWrite lets the server end a response without a reset while the client still sends.
 func (c *limitedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func closeWrite(c net.Conn) error {
@@ -135,8 +135,8 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// Handler tracks the requests on each connection. On connections above the limit it answers only health and
-// metrics requests. clientName returns "" for a request that is not authenticated. A request counts as a stranger's
+// Handler tracks the requests on each connection. On connections above the limit it serves only health and
+// metrics requests. clientName returns "" for a request that is not authenticated. A request counts as unauthenticated
 // unless next calls anonymous.MarkAuthenticated.
 func Handler(next http.Handler, clientName func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

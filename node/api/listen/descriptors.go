@@ -47,14 +47,14 @@ func (d *Descriptors) fit(want Limits, open int, log *slog.Logger) Limits {
 	if n := d.count(); n >= 0 {
 		d.own = max(n-open, 0)
 	}
-	room := (d.most - d.own - max(d.most/8, 32)) / max(d.ports, 1)
-	if room >= want.Served+want.Crowded+want.Local {
+	capacity := (d.most - d.own - max(d.most/8, 32)) / max(d.ports, 1)
+	if capacity >= want.Served+want.Crowded+want.Local {
 		d.lowered = false
 		return want
 	}
-	room = max(room, 8)
-	fits := Limits{Crowded: min(want.Crowded, room/8), Local: min(want.Local, room/8)}
-	fits.Served = min(want.Served, room-fits.Crowded-fits.Local)
+	capacity = max(capacity, 8)
+	fits := Limits{Crowded: min(want.Crowded, capacity/8), Local: min(want.Local, capacity/8)}
+	fits.Served = min(want.Served, capacity-fits.Crowded-fits.Local)
 	// Allow more than Served, so that idle connections are evicted even if all come from one address.
 	fits.PerAddress = min(want.PerAddress, fits.Served+fits.Crowded)
 	if !d.lowered {

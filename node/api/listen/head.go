@@ -16,7 +16,7 @@ import (
 // A parsed header field takes about 100 bytes, even if it was sent as 4. So a limit in bytes is not enough.
 const (
 	maxFields = 100
-	// maxLines stops the parser. It leaves room for the lines that are not fields.
+	// maxLines stops the parser. It leaves space for the lines that are not fields.
 	maxLines = 2 * maxFields
 	// maxTarget limits the path and the query, which are copied when they are decoded or quoted.
 	maxTarget = 16 << 10
@@ -41,7 +41,7 @@ func Serve(server *http.Server, l net.Listener) error {
 	return server.Serve(countingListener{l})
 }
 
-// limitHead refuses a request with too many fields or too long a target.
+// limitHead rejects a request with too many fields or too long a target.
 func limitHead(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fields := len(r.Trailer) // net/http makes an entry for each name that the header announces
@@ -85,14 +85,14 @@ type lineCounter struct {
 
 func (c *lineCounter) counter() *lineCounter { return c }
 
-// Read implements net.Conn. A read may bring lines of the body too. So only the next one is refused: if the parser asks
+// Read implements net.Conn. A read may bring lines of the body too. So only the next one is rejected: if the parser asks
 // for more, then all lines so far were part of the header.
 func (c *lineCounter) Read(p []byte) (int, error) {
 	if c.parsed {
 		return c.Conn.Read(p)
 	}
 	if c.lines > maxLines {
-		c.refuse()
+		c.reject()
 		return 0, io.EOF
 	}
 	n, err := c.Conn.Read(p)
@@ -100,8 +100,8 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// refuse answers and closes. It ignores errors, because they mean that the client is gone or does not read.
-func (c *lineCounter) refuse() {
+// reject responds and closes. It ignores errors, because they mean that the client is gone or does not read.
+func (c *lineCounter) reject() {
 	text := fmt.Sprintf("a request may have at most %d fields in the header\n", maxFields)
 	_ = c.SetWriteDeadline(time.Now().Add(linger))
 	_, _ = fmt.Fprintf(c.Conn, "HTTP/1.1 431 Request Header Fields Too Large\r\nConnection: close\r\n"+
@@ -109,7 +109,7 @@ func (c *lineCounter) refuse() {
 	_ = c.Close()
 }
 
-// CloseWrite lets the server end an answer without a reset while the client still sends.
+// CloseWrite lets the server end a response without a reset while the client still sends.
 func (c *lineCounter) CloseWrite() error { return closeWrite(c.Conn) }
 
 // secureCounter is a lineCounter from which net/http can fill Request.TLS.

@@ -13,7 +13,7 @@ import (
 	"penstock/node/config"
 )
 
-// The node accepts crowdedConnections above the limit, to serve health and metrics and answer 429 to the rest.
+// The node accepts crowdedConnections above the limit, to serve health and metrics and return 429 to the rest.
 // Another localConnections are reserved for loopback, so that a local supervisor can always reach the node.
 const (
 	crowdedConnections = 256
@@ -38,8 +38,8 @@ func LimitsOf(l config.Limits) Limits {
 // victimLocked chooses. It is safe for concurrent use.
 type Listener struct {
 	net.Listener
-	strangers *anonymous.Budget
-	accepted  atomic.Uint64
+	anonymousCPU *anonymous.Budget
+	accepted     atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -56,7 +56,7 @@ type Listener struct {
 
 // Limit wraps l. The server needs ConnContext and Handler as well.
 func Limit(l net.Listener, limits Limits) *Listener {
-	c := &Listener{Listener: l, strangers: anonymous.NewBudget(runtime.GOMAXPROCS(0))}
+	c := &Listener{Listener: l, anonymousCPU: anonymous.NewBudget(runtime.GOMAXPROCS(0))}
 	c.mu.limits = limits
 	c.mu.from = map[string]int{}
 	c.mu.idle = list.New()
@@ -65,19 +65,20 @@ func Limit(l net.Listener, limits Limits) *Listener {
 	return c
 }
 
-// Beside wraps the listener of another port. It has its own connections, but its strangers share the CPU with those of l.
+// Beside wraps the listener of another port. It has its own connections, but its unauthenticated callers share the CPU
+// with those of l.
 func (l *Listener) Beside(other net.Listener, limits Limits) *Listener {
 	beside := Limit(other, limits)
-	beside.strangers = l.strangers
+	beside.anonymousCPU = l.anonymousCPU
 	return beside
 }
 
-// Metric returns the metric of the strangers' share of the CPU.
+// Metric returns the metric of the unauthenticated callers' quota of the CPU.
 func (l *Listener) Metric() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "penstock_node_anonymous_wait_seconds_total",
 		Help: "Time that connections have waited for the CPU quota of callers without a credential. It rises fast during a flood.",
-	}, func() float64 { return l.strangers.Waited().Seconds() })
+	}, func() float64 { return l.anonymousCPU.Waited().Seconds() })
 }
 
 // resize changes the limits for new connections.
@@ -98,7 +99,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if l.accepted.Add(1)%acceptBatch == 0 {
 			runtime.Gosched()
 		}
-		if !l.room() {
+		if !l.capacity() {
 			return nil, net.ErrClosed
 		}
 		c, err := l.Listener.Accept()
@@ -112,9 +113,9 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// room waits until another connection fits, and returns false if the listener was closed. Only Accept adds
-// connections, so the room cannot be taken meanwhile.
-func (l *Listener) room() bool {
+// capacity waits until another connection fits, and returns false if the listener was closed. Only Accept adds
+// connections, so the capacity cannot be taken meanwhile.
+func (l *Listener) capacity() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for !l.mu.closed && l.mu.open >= l.mu.limits.Served+l.mu.limits.Crowded+l.mu.limits.Local && l.victimLocked() == nil {
@@ -139,7 +140,7 @@ func (l *Listener) admit(c net.Conn) *limitedConn {
 	}
 	l.mu.from[address]++
 	l.mu.open++
-	limited := &limitedConn{Conn: c, of: l, address: address, account: l.strangers.Open(address), crowded: l.mu.open > l.mu.limits.Served}
+	limited := &limitedConn{Conn: c, of: l, address: address, account: l.anonymousCPU.Open(address), crowded: l.mu.open > l.mu.limits.Served}
 	l.listLocked(limited, false)
 	return limited
 }

@@ -166,11 +166,11 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 		return c
 	}
 	known, working := from("127.0.0.2"), from("127.0.0.3")
-	answers := bufio.NewReader(known)
+	responses := bufio.NewReader(known)
 	ask := func(path string) int {
 		tryPath(known, path)
 		require.NoError(t, known.SetDeadline(time.Now().Add(10*time.Second)))
-		resp, err := http.ReadResponse(answers, nil)
+		resp, err := http.ReadResponse(responses, nil)
 		require.NoError(t, err)
 		return resp.StatusCode
 	}

@@ -24,7 +24,7 @@ type Attempt struct {
 	Class    string       `json:"class"`
 	Status   int          `json:"status,omitempty"`
 	Error    string       `json:"error"`
-	Response foreign.Text `json:"response,omitzero"` // the beginning of the destination's answer
+	Response foreign.Text `json:"response,omitzero"` // the beginning of the destination's response
 	// FirstFailed is set in the oldest attempt of a record. It is before At if the record has forgotten older attempts.
 	FirstFailed time.Time `json:"first_failed,omitzero"`
 }
@@ -42,7 +42,7 @@ func (a Attempt) For(consumer bool) apitype.Failure {
 }
 
 // Attempts returns the attempts stored in the owner's volume, oldest first. It returns nil if the owner does not
-// answer within two seconds.
+// respond within two seconds.
 func (s *Service) Attempts(ctx context.Context, d fsm.DeadLetter) []Attempt {
 	ctx, cancel := context.WithTimeout(ctx, attemptsWithin)
 	defer cancel()
@@ -56,9 +56,9 @@ func (s *Service) Attempts(ctx context.Context, d fsm.DeadLetter) []Attempt {
 	if d.Owner == "" {
 		return nil
 	}
-	answer, err := s.deps.Cluster.Call(ctx, d.Owner, attemptsMethod, []byte(d.ID))
+	response, err := s.deps.Cluster.Call(ctx, d.Owner, attemptsMethod, []byte(d.ID))
 	var all []Attempt
-	if err != nil || json.Unmarshal(answer, &all) != nil {
+	if err != nil || json.Unmarshal(response, &all) != nil {
 		return nil
 	}
 	return all

@@ -253,11 +253,11 @@ func (nowhere) Deliver(context.Context, *emit.Batch) emit.Result { panic("sent")
 func (nowhere) Close() error                                     { return nil }
 
 // slow is a destination that answers on the test's signal.
-type slow struct{ asked, answer chan struct{} }
+type slow struct{ asked, response chan struct{} }
 
 func (s slow) Deliver(context.Context, *emit.Batch) emit.Result {
 	close(s.asked)
-	<-s.answer
+	<-s.response
 	return emit.Result{OK: true}
 }
 
@@ -289,7 +289,7 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 		t.Fatal("the stop did not wait for the running replay")
 	case <-time.After(50 * time.Millisecond):
 	}
-	close(sink.answer)
+	close(sink.response)
 	<-ended
 	require.Equal(t, emit.ReplayDelivered, (<-replayed)[0].State)
 }

@@ -19,21 +19,21 @@ import (
 )
 
 // Catalog knows the two things about dead letters that the replicated state lacks: the types of their events, which are
-// in the log, and examples of the destinations' answers, which are in their owners' volumes.
+// in the log, and examples of the destinations' responses, which are in their owners' volumes.
 //
 // It reads them only when somebody asks, and remembers them. A request reads for a moment, and leaves the rest to Run.
 // It is safe for concurrent use.
 type Catalog struct {
 	deps     CatalogDeps
 	behind   chan struct{}       // a request has left types unread
-	wanted   chan fsm.DeadLetter // letters whose answer is wanted as an example
+	wanted   chan fsm.DeadLetter // letters whose response is wanted as an example
 	examples *lru.Cache[exampleKey, example]
 	fetched  loop.Signal // fires when wanted has been emptied
 
 	mu    sync.Mutex
 	types map[blockKey]block           // under 100 bytes for each open dead letter
 	names []string                     // names[0] is "", for a type that is unreadable, too long or one too many
-	index map[uint64]map[string]uint16 // by channel, so that one with many types does not blind the others
+	index map[uint64]map[string]uint16 // by channel, so that one with many types does not crowd out the others
 }
 
 // CatalogDeps are the parts that a Catalog works with. All are required.
@@ -66,8 +66,8 @@ type exampleKey struct {
 }
 
 type example struct {
-	answer foreign.Text
-	at     time.Time
+	response foreign.Text
+	at       time.Time
 }
 
 const (
@@ -223,16 +223,16 @@ func (c *Catalog) keyOf(d *fsm.DeadLetter) exampleKey {
 	return exampleKey{d.EmitterRef, d.Fingerprint, d.State, eventType}
 }
 
-// exampleFor returns an answer to d or to another letter of its group. ok is false while it is being fetched.
-func (c *Catalog) exampleFor(d *fsm.DeadLetter) (answer foreign.Text, ok bool) {
+// exampleFor returns a response to d or to another letter of its group. ok is false while it is being fetched.
+func (c *Catalog) exampleFor(d *fsm.DeadLetter) (response foreign.Text, ok bool) {
 	x, ok := c.examples.Get(c.keyOf(d))
-	if !ok || time.Since(x.at) > exampleAge && (x.answer.Len() == 0 || d.StuckEvents > 0) {
+	if !ok || time.Since(x.at) > exampleAge && (x.response.Len() == 0 || d.StuckEvents > 0) {
 		select {
 		case c.wanted <- *d:
 		default: // the next request asks again
 		}
 	}
-	return x.answer, ok
+	return x.response, ok
 }
 
 func (c *Catalog) fetchExamples(ctx context.Context) {
@@ -240,7 +240,7 @@ func (c *Catalog) fetchExamples(ctx context.Context) {
 		select {
 		case d := <-c.wanted:
 			if x, ok := c.examples.Peek(c.keyOf(&d)); !ok || time.Since(x.at) > exampleAge {
-				c.examples.Add(c.keyOf(&d), example{c.answerTo(ctx, &d), time.Now()})
+				c.examples.Add(c.keyOf(&d), example{c.responseTo(ctx, &d), time.Now()})
 			}
 			if len(c.wanted) == 0 {
 				c.fetched.Fire()
@@ -251,21 +251,21 @@ func (c *Catalog) fetchExamples(ctx context.Context) {
 	}
 }
 
-// answerTo returns the answer to the attempt that made d a dead letter, or else the reason why its event is invalid.
-func (c *Catalog) answerTo(ctx context.Context, d *fsm.DeadLetter) (answer foreign.Text) {
+// responseTo returns the response to the attempt that made d a dead letter, or else the reason why its event is invalid.
+func (c *Catalog) responseTo(ctx context.Context, d *fsm.DeadLetter) (response foreign.Text) {
 	for _, a := range c.deps.Attempts(ctx, *d) {
 		if a.At.UnixNano() <= d.At { // later ones are replays
-			answer = a.Response
+			response = a.Response
 		}
 	}
 	ch, ok := c.deps.Machine.ChannelByIndex(d.ChannelIndex)
-	if !ok || d.State != fsm.StatePoison || answer.Len() > 0 {
-		return answer
+	if !ok || d.State != fsm.StatePoison || response.Len() > 0 {
+		return response
 	}
 	ctx = cores.Begin(ctx, c.deps.Cores, "node: examples of dead letters")
 	defer cores.Leave(ctx)
 	if e, err := Load(c.deps.Reader, d); err == nil && e.Invalid {
 		return foreign.Stored([]byte(c.deps.Violation(ctx, ch, e.Event)))
 	}
-	return answer
+	return response
 }

@@ -18,20 +18,20 @@ import (
 // discarded is the state of an id that Discard gave up.
 const discarded emit.ReplayState = "discarded"
 
-// Discard gives up the dead letters in act.Targets. The notes on Replay apply here too.
-func (s *Service) Discard(ctx context.Context, act audit.Action) (a Result, err error) {
-	groups, statuses := s.group(act.Targets)
+// Discard gives up the dead letters in action.Targets. The notes on Replay apply here too.
+func (s *Service) Discard(ctx context.Context, action audit.Action) (a Result, err error) {
+	groups, statuses := s.group(action.Targets)
 	if len(groups) == 0 {
-		return a, a.fill(act.Targets, statuses)
+		return a, a.fill(action.Targets, statuses)
 	}
-	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
+	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		a.Intent = intent
 		for owner, ids := range groups {
 			for id, st := range s.discard(ctx, intent, owner.place, ids) {
 				statuses[id] = st
 			}
 		}
-		if err = a.fill(act.Targets, statuses); err != nil {
+		if err = a.fill(action.Targets, statuses); err != nil {
 			err = fmt.Errorf("discard: %w", err)
 		}
 		return a.outcome(err)
@@ -82,7 +82,7 @@ func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.Emit
 const dropBatch = 500
 
 // draftAge is how long a record may wait for its outcome to be committed. An older one is a leftover of a crash.
-// The time is short because the emitter is held meanwhile.
+// The time is short because the emitter is blocked meanwhile.
 const draftAge = time.Minute
 
 // Drop discards the dead letters that the volume must remove (overflow: drop_oldest). If it returns nil, the
@@ -123,12 +123,12 @@ func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.D
 }
 
 func (s *Service) auditedDrop(ctx context.Context, cause string, ids []string, open map[delivery.EmitterRef][]uint64) error {
-	act := audit.Action{
+	action := audit.Action{
 		Actor: "node:" + s.deps.NodeID, Name: audit.ActionDrop, Reason: cause + ", overflow is drop_oldest",
 		Targets: ids[:min(len(ids), audit.MaxTargets)],
 	}
 	var err error
-	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
+	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		result, detail, err = s.dropOpen(ctx, intent, open)
 		return result, detail
 	})

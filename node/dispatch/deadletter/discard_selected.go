@@ -58,14 +58,14 @@ func eventsIn(letters []doomedLetter) (n uint64) {
 
 // DiscardDoomed gives up the letters under one audit intent. It stops early, without an error, when half of ctx's time
 // has passed. After an error that does not wrap audit.ErrNoIntent, some of them may be discarded.
-func (s *Service) DiscardDoomed(ctx context.Context, act audit.Action, selection string, d Doomed) (out apitype.Discarded, err error) {
+func (s *Service) DiscardDoomed(ctx context.Context, action audit.Action, selection string, d Doomed) (out apitype.Discarded, err error) {
 	out = d.Counts
 	if len(d.letters) == 0 {
 		return out, nil
 	}
 	deadline, _ := ctx.Deadline()
 	stopAt := time.Now().Add(time.Until(deadline) / 2)
-	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
+	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		rest := d.letters
 		for ok := true; ok; ok = err == nil && len(rest) > 0 && time.Now().Before(stopAt) {
 			from := max(0, len(rest)-dropBatch)

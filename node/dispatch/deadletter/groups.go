@@ -21,7 +21,7 @@ const (
 	// has up to maxCounted, so that a large group is found although rare causes came first.
 	maxShown   = 20
 	maxCounted = 2000
-	// maxExampled is the number of groups, the largest, that get an example of an answer.
+	// maxExampled is the number of groups, the largest, that get an example of a response.
 	maxExampled = 64
 	// A request reads types for readFor, and waits for examples for exampleWait.
 	readFor     = 100 * time.Millisecond
@@ -165,7 +165,7 @@ func (c *counter) walk(ctx context.Context, q fsm.LetterQuery) error {
 
 func (c *counter) add(d *fsm.DeadLetter) {
 	eventType, ok := c.types.listed(d)
-	if ok && eventType == "" && c.rule.Type != "" { // so that the groups agree with an act
+	if ok && eventType == "" && c.rule.Type != "" { // so that the groups agree with an action
 		var err error
 		eventType, err = c.types.exact(d)
 		ok = err == nil

@@ -31,15 +31,15 @@ type VolumeKeeper struct {
 	// leaves the volume alone, because it cannot know which records are obsolete.
 	CaughtUp func() bool
 
-	rebuilt map[delivery.EmitterRef]uint64 // epoch for which the volume was filled
-	foreign map[delivery.EmitterRef]tenure // the emitters of other nodes
-	pruneAt time.Time                      // earliest time of the next prune
-	hurryAt time.Time                      // the same while the volume refuses records
-	forceAt time.Time                      // time of the next unconditional prune
+	rebuilt map[delivery.EmitterRef]uint64           // epoch for which the volume was filled
+	foreign map[delivery.EmitterRef]foreignOwnership // the emitters of other nodes
+	pruneAt time.Time                                // earliest time of the next prune
+	hurryAt time.Time                                // the same while the volume rejects records
+	forceAt time.Time                                // time of the next unconditional prune
 }
 
-// tenure counts the rounds of Upkeep in which another node has owned an emitter.
-type tenure struct {
+// foreignOwnership counts the rounds of Upkeep in which another node has owned an emitter.
+type foreignOwnership struct {
 	epoch  uint64
 	rounds int
 }
@@ -48,13 +48,13 @@ type tenure struct {
 // by then to rebuild them, so the dead letters do not disappear from all volumes in between.
 const handOverRounds = 3
 
-// Pruning reads the whole volume. It runs at most every pruneEvery and for at most 1/pruneShare of the time, and
+// Pruning reads the whole volume. It runs at most every pruneEvery and for at most 1/pruneDivisor of the time, and
 // only if the number of records differs from the number of open dead letters. It also runs every
-// forcePruneEvery, because deleted files can hide obsolete records in that count. While the volume refuses records,
+// forcePruneEvery, because deleted files can hide obsolete records in that count. While the volume rejects records,
 // pruneEvery does not apply, because obsolete ones may be what holds an emitter.
 const (
 	pruneEvery      = time.Minute
-	pruneShare      = 20
+	pruneDivisor    = 20
 	forcePruneEvery = time.Hour
 )
 
@@ -90,12 +90,12 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		return
 	}
 	k.fill(ctx)
-	moved := k.countTenures() && k.Volume.Len() != k.open()
+	moved := k.countForeignOwnerships() && k.Volume.Len() != k.open()
 	now := time.Now()
 	allowed := k.Volume.Refusing() && now.After(k.hurryAt) || now.After(k.pruneAt)
 	if moved || (allowed && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
-		pause := pruneShare * time.Since(now)
+		pause := pruneDivisor * time.Since(now)
 		k.hurryAt = time.Now().Add(pause)
 		k.pruneAt = time.Now().Add(max(pruneEvery, pause))
 		k.forceAt = now.Add(forcePruneEvery)
@@ -116,17 +116,17 @@ func (k *VolumeKeeper) fill(ctx context.Context) {
 	}
 }
 
-// countTenures counts a round for each emitter of another node, and reports whether one has reached handOverRounds.
-func (k *VolumeKeeper) countTenures() (reached bool) {
+// countForeignOwnerships counts a round for each emitter of another node, and reports whether one has reached handOverRounds.
+func (k *VolumeKeeper) countForeignOwnerships() (reached bool) {
 	before := k.foreign
-	k.foreign = map[delivery.EmitterRef]tenure{}
+	k.foreign = map[delivery.EmitterRef]foreignOwnership{}
 	for _, e := range k.Machine.Emitters() {
 		if e.Owner == k.NodeID || e.Owner == "" {
 			continue
 		}
 		t := before[e.EmitterRef]
 		if t.epoch != e.Epoch {
-			t = tenure{epoch: e.Epoch}
+			t = foreignOwnership{epoch: e.Epoch}
 		}
 		t.rounds++
 		k.foreign[e.EmitterRef] = t
@@ -181,7 +181,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 	}
 }
 
-// recordOf builds a record from the replicated state. Only the previous owner has the destination's answers.
+// recordOf builds a record from the replicated state. Only the previous owner has the destination's responses.
 func recordOf(d *fsm.DeadLetter, e fsm.EmitterInfo) dlq.Record {
 	state := dlq.Dead
 	if d.State == fsm.StatePoison {

@@ -117,7 +117,7 @@ func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([
 func (l *replaySource) Stamp() int64 { return l.machine.Stamp() }
 
 // letterOf chooses the batch id for a replay. An event kept as poison was never sent with its batch,
-// so it gets its own id. Otherwise the destination would treat it as a repeat, or overwrite the delivered
+// so it gets its own id. Otherwise the destination would treat it as a duplicate, or overwrite the delivered
 // events.
 func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	x := emit.OpenLetter{

@@ -23,7 +23,7 @@ func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 	w := testbed.New(t)
 	ids := w.DeadLetters("n2", 2)
 	s := newService(w)
-	for name, answer := range map[string]func(request) ([]byte, error){
+	for name, response := range map[string]func(request) ([]byte, error){
 		"none":    func(request) ([]byte, error) { return nil, errors.New("connection lost") },
 		"garbage": func(request) ([]byte, error) { return []byte("{"), nil },
 		"too few": func(q request) ([]byte, error) {
@@ -38,7 +38,7 @@ func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 			require.Equal(t, "n2", node)
 			var q request
 			require.NoError(t, json.Unmarshal(body, &q))
-			return answer(q)
+			return response(q)
 		}
 		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
 		require.NoError(t, err, name)

@@ -25,7 +25,7 @@ type Selector struct {
 	Job command.JobStart
 }
 
-// maxType leaves room for the rest of the selection in an audit record.
+// maxType leaves space for the rest of the selection in an audit record.
 const maxType = 512
 
 var errorPattern = regexp.MustCompile(`^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)?$`)
@@ -56,7 +56,7 @@ func ParseSelector(in apitype.Selector, now time.Time) (s Selector, err error) {
 }
 
 // parseStamp returns the stamp for an age or a time, and 0 only for "". Until may be ahead of now, because it usually
-// comes from an answer of another node.
+// comes from a response of another node.
 func parseStamp(field, text string, now time.Time) (int64, error) {
 	if text == "" {
 		return 0, nil

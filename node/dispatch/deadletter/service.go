@@ -74,7 +74,7 @@ type ReplayOptions struct {
 	To     string // another emitter of the same channel
 	Copy   bool   // with To: the dead letters stay open
 	// IgnoreFilter sends also what the receiving emitter does not select. It needs MayIgnoreFilter, whose
-	// error for any channel refuses the whole replay.
+	// error for any channel rejects the whole replay.
 	IgnoreFilter    bool
 	MayIgnoreFilter func(channel string) error
 }
@@ -96,30 +96,30 @@ func (o ReplayOptions) auditReason(reason string) string {
 	return reason
 }
 
-// Result has one status for each requested id, in order. Intent is zero if the act left no audit record.
+// Result has one status for each requested id, in order. Intent is zero if the action left no audit record.
 type Result struct {
 	Intent   [16]byte
 	Statuses []emit.ReplayStatus
 	Counts   map[emit.ReplayState]int
 }
 
-// Replay asks the owners to replay the dead letters in act.Targets, under one audit intent. It looks the ids up
+// Replay asks the owners to replay the dead letters in action.Targets, under one audit intent. It looks the ids up
 // in this node's state, so the caller should do a linearizable read first. If there is nothing to do, it leaves
 // no record. After audit.ErrNoIntent nothing was done.
-func (s *Service) Replay(ctx context.Context, act audit.Action, o ReplayOptions) (a Result, err error) {
-	groups, statuses := s.group(act.Targets)
+func (s *Service) Replay(ctx context.Context, action audit.Action, o ReplayOptions) (a Result, err error) {
+	groups, statuses := s.group(action.Targets)
 	if err := s.checkOverride(groups, o); err != nil {
-		s.deps.Audit.Reject(ctx, act, "forbidden: ignore_filter")
+		s.deps.Audit.Reject(ctx, action, "forbidden: ignore_filter")
 		return a, err
 	}
-	s.refusePaused(groups, statuses)
+	s.rejectPaused(groups, statuses)
 	if o.DryRun || len(groups) == 0 {
-		return s.replay(ctx, act.Targets, groups, statuses, o, a)
+		return s.replay(ctx, action.Targets, groups, statuses, o, a)
 	}
-	act.Reason = o.auditReason(act.Reason)
-	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
+	action.Reason = o.auditReason(action.Reason)
+	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		a.Intent = intent
-		a, err = s.replay(ctx, act.Targets, groups, statuses, o, a)
+		a, err = s.replay(ctx, action.Targets, groups, statuses, o, a)
 		return a.outcome(err)
 	})
 	return a, errors.Join(noIntent, err)
@@ -162,7 +162,7 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 	return a, nil
 }
 
-// within returns the owner's time limit, which leaves time for the answer to travel back.
+// within returns the owner's time limit, which leaves time for the response to travel back.
 func within(ctx context.Context) time.Duration {
 	at, ok := ctx.Deadline()
 	if !ok {
@@ -200,8 +200,8 @@ func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map
 	return groups, statuses
 }
 
-// refusePaused removes paused emitters from groups, because a pause stops replays too.
-func (s *Service) refusePaused(groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
+// rejectPaused removes paused emitters from groups, because a pause stops replays too.
+func (s *Service) rejectPaused(groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	for at, ids := range groups {
 		paused := s.pausedOf(fsm.EmitterInfo{EmitterRef: at.place})
 		if paused == "" {
@@ -267,7 +267,7 @@ func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.
 	if err != nil {
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
 	}
-	answer, err := s.deps.Cluster.Call(ctx, owner, replayMethod, body)
+	response, err := s.deps.Cluster.Call(ctx, owner, replayMethod, body)
 	if err != nil {
 		var call *peer.CallError
 		if errors.As(err, &call) && !call.Started {
@@ -276,7 +276,7 @@ func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.
 		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" did not respond in time; check the id with penstock dlq show")
 	}
 	var all []emit.ReplayStatus
-	if err := json.Unmarshal(answer, &all); err != nil {
+	if err := json.Unmarshal(response, &all); err != nil {
 		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
 	if _, err := emit.CountReplay(q.IDs, all); err != nil {

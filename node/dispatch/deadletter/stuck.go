@@ -62,9 +62,9 @@ func (s *Service) Inspect(ctx context.Context, owner string, ref delivery.Emitte
 		return s.inspectHere(ctx, q)
 	}
 	body, _ := json.Marshal(q) // numbers only
-	answer, err := s.deps.Cluster.Call(ctx, owner, inspectMethod, body)
+	response, err := s.deps.Cluster.Call(ctx, owner, inspectMethod, body)
 	if err == nil {
-		err = json.Unmarshal(answer, &w)
+		err = json.Unmarshal(response, &w)
 	}
 	if err != nil {
 		return emit.Waiting{}, fmt.Errorf("ask node %s: %w", owner, err)

@@ -25,7 +25,7 @@ func TestJobWaitsThroughAnOutageOrARateLimit(t *testing.T) {
 				h.Put(h.channel)
 				h.finished(30, delivery.Dead, 503)
 				back := time.Now().Add(length)
-				h.answer = func(*emit.Batch) emit.Result {
+				h.response = func(*emit.Batch) emit.Result {
 					if h.attempts > 10 && time.Now().Before(back) {
 						return transient(status)
 					}
@@ -43,7 +43,7 @@ func TestJobWaitsThroughAnOutageOrARateLimit(t *testing.T) {
 func TestBatchThatFailsAmongSuccessesIsGivenUpSoon(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(100, delivery.Dead, 503)
-		h.refuse(1, transient(503))
+		h.reject(1, transient(503))
 		h.start(command.JobStart{}, "e")
 		h.runFor(30 * time.Second)
 		require.Equal(t, command.JobDone, h.job().State)
@@ -55,7 +55,7 @@ func TestJobDoesNotWaitForEver(t *testing.T) {
 	for status, wait := range map[int]time.Duration{500: 5 * time.Minute, 503: time.Hour, 429: time.Hour} {
 		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 			h.finished(1, delivery.Dead, 503)
-			h.refuse(1, transient(status))
+			h.reject(1, transient(status))
 			h.start(command.JobStart{}, "e")
 			h.own()
 			time.Sleep(wait)

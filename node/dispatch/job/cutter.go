@@ -9,8 +9,8 @@ import (
 // maxSkipped is the number of skipped events that ends a step, so that a sparse job still moves its cursor.
 const maxSkipped = 16_384
 
-// maxRefused is the number of refused events that ends a step. It is small, because each has a reason in memory.
-const maxRefused = 64
+// maxRejected is the number of rejected events that ends a step. It is small, because each has a reason in memory.
+const maxRejected = 64
 
 // cutter divides a job's events into steps. A cut depends only on the events since the previous cut. So an owner
 // that starts at any cut finds the same batches as the owner before it (I6), unless the selection has changed.
@@ -57,10 +57,10 @@ func (c *cutter) skip(seq, n uint64) {
 	}
 }
 
-// refuse counts an event as failed without an attempt. The cursor may then pass it.
-func (c *cutter) refuse(it item, reason string) {
-	c.open.refused.Add(command.JobResults{Failed: 1, Failures: []command.JobFailure{{Position: it.Position, Events: 1, Reason: "not sent: " + reason}}})
-	if c.open.refused.Failed >= maxRefused {
+// reject counts an event as failed without an attempt. The cursor may then pass it.
+func (c *cutter) reject(it item, reason string) {
+	c.open.rejected.Add(command.JobResults{Failed: 1, Failures: []command.JobFailure{{Position: it.Position, Events: 1, Reason: "not sent: " + reason}}})
+	if c.open.rejected.Failed >= maxRejected {
 		c.cut(it.Seq + 1)
 	}
 }

@@ -28,7 +28,7 @@ func (h *harness) stepsFrom(next uint64) (steps []string, cursors []uint64) {
 		for _, d := range s.batch.Deliveries {
 			seqs = append(seqs, d.Seq)
 		}
-		steps = append(steps, fmt.Sprint(s.batch.ID, seqs, s.next, s.results, s.refused, s.filtered))
+		steps = append(steps, fmt.Sprint(s.batch.ID, seqs, s.next, s.results, s.rejected, s.filtered))
 		cursors = append(cursors, s.next)
 		return true
 	}))
@@ -71,10 +71,10 @@ func TestTheNextOwnerFindsTheSameStepsAfterEveryKindOfCut(t *testing.T) {
 			h.start(command.JobStart{Force: true}, "e")
 		}, []uint64{2, 3, 4, 5, 5}},
 		"rejected events": {func(h *harness) {
-			h.finished(maxRefused+2, delivery.Dead, 503)
+			h.finished(maxRejected+2, delivery.Dead, 503)
 			h.addEmitter(spec.Emitter{Types: []string{"none"}})
 			h.start(command.JobStart{}, "other")
-		}, []uint64{maxRefused + 1, maxRefused + 3}},
+		}, []uint64{maxRejected + 1, maxRejected + 3}},
 		"a lost entry": {func(h *harness) {
 			for range 3 {
 				h.finished(64, delivery.Delivered, 200)
@@ -124,7 +124,7 @@ func TestADestinationCanTellAJobsOwnBatchFromAnOriginalOne(t *testing.T) {
 			h.addEmitter(spec.Emitter{Batch: spec.Batch{Events: 2}})
 			original := h.Machine.DeadLetters("", "", "")[0].BatchID
 			var got emit.Batch
-			h.answer = func(b *emit.Batch) emit.Result { got = *b; return emit.Result{OK: true} }
+			h.response = func(b *emit.Batch) emit.Result { got = *b; return emit.Result{OK: true} }
 			h.start(s.start, s.to)
 			h.finish(2, 0, 0, 0)
 			j := h.job()
@@ -207,7 +207,7 @@ func TestAFailedDeadLetterBlocksItsKeyAlsoIfTheChannelSkips(t *testing.T) {
 		h.channel.OnKeyFailure = "skip"
 		h.Put(h.channel)
 		h.finished(3, delivery.Dead, 503)
-		h.refuse(2, emit.Result{Class: delivery.ClassPermanent})
+		h.reject(2, emit.Result{Class: delivery.ClassPermanent})
 		h.start(command.JobStart{}, "e")
 		h.finish(1, 2, 0, 0)
 	})

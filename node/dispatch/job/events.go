@@ -58,14 +58,14 @@ func (c *cutter) offer(ctx context.Context, gate *routing.Gate, it item) error {
 	case result.Verdict == filter.Match:
 		c.add(it)
 	case result.Verdict == filter.Failed:
-		c.refuse(it, delivery.FilterFailed+result.Reason)
+		c.reject(it, delivery.FilterFailed+result.Reason)
 	default:
 		c.skip(it.Seq, 1)
 	}
 	return nil
 }
 
-// readableFrom returns the index below which it is pointless to repeat a failed read.
+// readableFrom returns the index below which it is pointless to retry a failed read.
 func (s *Service) readableFrom(err error) uint64 {
 	if gone, ok := errors.AsType[*logread.GoneError](err); ok {
 		return gone.First

@@ -35,7 +35,7 @@ type harness struct {
 	log       logread.Log
 	positions []event.Position // by sequence number - 1
 	reason    string           // of the outcomes of finished
-	answer    func(*emit.Batch) emit.Result
+	response  func(*emit.Batch) emit.Result
 	registry  *prometheus.Registry
 	metrics   *emit.Metrics
 
@@ -54,7 +54,7 @@ type taken struct {
 func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
 	bed := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
-		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
+		h := &harness{Bed: bed, t: t, log: bed.Log, response: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
 		h.registry = prometheus.NewRegistry()
 		h.metrics = emit.NewMetrics(h.registry)
 		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
@@ -77,7 +77,7 @@ func (h *harness) Deliver(_ context.Context, b *emit.Batch) emit.Result {
 	defer h.mu.Unlock()
 	h.atOnce--
 	h.attempts++
-	res := h.answer(b)
+	res := h.response(b)
 	for _, d := range b.Deliveries {
 		if res.Of(d.Seq).OK {
 			h.taken = append(h.taken, taken{d.Seq, d.Event.ID, b.ID})
@@ -180,8 +180,8 @@ func (h *harness) finish(delivered, failed, skipped, gone uint64) {
 func (h *harness) openLetters() int { return len(h.Machine.DeadLetters("", "", "")) }
 
 // refuse answers every batch that starts at seq with a failure.
-func (h *harness) refuse(seq uint64, failure emit.Result) {
-	h.answer = func(c *emit.Batch) emit.Result {
+func (h *harness) reject(seq uint64, failure emit.Result) {
+	h.response = func(c *emit.Batch) emit.Result {
 		if c.First == seq {
 			return failure
 		}

@@ -39,7 +39,7 @@ func TestJobKeepsTheOrderOfAKey(t *testing.T) {
 func TestFailureBlocksItsKeyForTheNextOwnerToo(t *testing.T) {
 	inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
 		h.finished(90, delivery.Dead, 503)
-		h.refuse(1, emit.Result{Class: delivery.ClassPermanent, Status: 422, Reason: "no"})
+		h.reject(1, emit.Result{Class: delivery.ClassPermanent, Status: 422, Reason: "no"})
 		h.start(command.JobStart{}, "e")
 		h.runFor(600 * time.Millisecond)
 		require.Len(t, h.job().Blocked, 1)
@@ -210,7 +210,7 @@ func TestJobKeepsTheFilterOfItsStart(t *testing.T) {
 func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
 		h.finished(4, delivery.Dead, 503)
-		h.answer = func(*emit.Batch) emit.Result {
+		h.response = func(*emit.Batch) emit.Result {
 			if h.attempts > 1 {
 				return emit.Result{OK: true}
 			}
@@ -228,12 +228,12 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
 		h.finished(8, delivery.Dead, 503)
-		refused, down := sink.Failure{Class: delivery.ClassPermanent}, true
-		h.answer = func(c *emit.Batch) emit.Result {
+		rejected, down := sink.Failure{Class: delivery.ClassPermanent}, true
+		h.response = func(c *emit.Batch) emit.Result {
 			if c.First > 4 {
 				return emit.Result{OK: !down, Class: delivery.ClassTransient}
 			}
-			return emit.Result{Class: refused.Class, Failures: map[uint64]sink.Failure{2: refused, 3: refused, 4: refused}}
+			return emit.Result{Class: rejected.Class, Failures: map[uint64]sink.Failure{2: rejected, 3: rejected, 4: rejected}}
 		}
 		h.start(command.JobStart{}, "e")
 		h.runFor(time.Second)
@@ -246,7 +246,7 @@ func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
 func TestEventsThatASinkHeldBackDoNotOvertakeTheRefusedOne(t *testing.T) {
 	inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
 		h.finished(3, delivery.Dead, 503)
-		h.answer = func(*emit.Batch) emit.Result {
+		h.response = func(*emit.Batch) emit.Result {
 			if h.attempts > 1 {
 				return emit.Result{OK: true}
 			}
@@ -264,7 +264,7 @@ func TestRetryAtTheCursorGoesBeforeLaterBatches(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(500, delivery.Dead, 503)
 		failed := false
-		h.answer = func(c *emit.Batch) emit.Result {
+		h.response = func(c *emit.Batch) emit.Result {
 			ok := failed || c.First != 1
 			failed = failed || !ok
 			return emit.Result{OK: ok, Class: delivery.ClassTransient}

@@ -87,7 +87,7 @@ func (r *letterReader) pass(ctx context.Context, d *fsm.DeadLetter, it item) (bo
 	case err != nil:
 		return false, err
 	case choice.Rejection != "":
-		r.cutter.refuse(it, choice.Rejection)
+		r.cutter.reject(it, choice.Rejection)
 	case choice.Filtered:
 		r.cutter.open.filtered = append(r.cutter.open.filtered, d.Seq)
 		r.cutter.open.results.Skipped++
@@ -121,7 +121,7 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 		r.cutter.skip(d.Seq, candidates)
 		return nil
 	}
-	// Only poison that was never sent can be refused here, and that is a batch of its own.
+	// Only poison that was never sent can be rejected here, and that is a batch of its own.
 	if passes, err := r.pass(ctx, &letters[0], items[0]); !passes {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 func TestAttemptsOfAJobAreCounted(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(8, delivery.Dead, 503)
-		h.refuse(3, emit.Result{Class: delivery.ClassPermanent, Status: 422})
+		h.reject(3, emit.Result{Class: delivery.ClassPermanent, Status: 422})
 		h.start(command.JobStart{}, "e")
 		h.finish(7, 1, 0, 0)
 

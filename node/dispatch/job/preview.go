@@ -25,11 +25,11 @@ func (s *Service) Preview(ctx context.Context, j *fsm.Job, limit uint64) (p Prev
 			p.Batches++
 			p.Oldest = cmp.Or(p.Oldest, st.accepted)
 		}
-		if st.refused.Failed > 0 {
-			p.Rejected += st.refused.Failed
-			p.Rejection = cmp.Or(p.Rejection, st.refused.Failures[0].Reason)
+		if st.rejected.Failed > 0 {
+			p.Rejected += st.rejected.Failed
+			p.Rejection = cmp.Or(p.Rejection, st.rejected.Failures[0].Reason)
 		}
-		p.Skipped += st.results.Skipped + st.refused.Failed
+		p.Skipped += st.results.Skipped + st.rejected.Failed
 		p.Gone += st.results.Gone
 		p.Complete = st.next > j.Last
 		return p.Batches < limit

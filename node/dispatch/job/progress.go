@@ -51,7 +51,7 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 			}
 			next, done = window, nil
 			p.cmd.Add(head.results)
-			p.cmd.Add(head.refused)
+			p.cmd.Add(head.rejected)
 			p.cmd.Filtered = append(p.cmd.Filtered, head.filtered...)
 			p.cmd.Next = head.next
 			p.cmd.Resolved = append(p.cmd.Resolved, head.resolved...)
@@ -69,7 +69,7 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 	}
 }
 
-// commit proposes the same command until it has an answer or ctx ends.
+// commit proposes the same command until it has a response or ctx ends.
 func (p *progress) commit(ctx context.Context) error {
 	if p.cmd.Next == p.cmd.From {
 		return nil

@@ -24,7 +24,7 @@ func (s *step) weight() int64 {
 }
 
 // run works on one job until it ends, ctx ends or an error occurs. It lasts through a pause of the job, so a pause
-// repeats nothing.
+// redelivers nothing.
 func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emit.Deps) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

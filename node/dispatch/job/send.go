@@ -86,7 +86,7 @@ func (s supplier) Settle(v emit.Verdict) {
 			s.succeed(run)
 		case v.Last, target.Rejected(res.Class):
 			s.fail(run, res)
-			// The sink has held back the later events. A retry would let them overtake the refused one.
+			// The sink has held back the later events. A retry would let them overtake the rejected one.
 			v.Last = v.Last || parks && res.Class == delivery.ClassPermanent
 		default:
 			rest = append(rest, run...)

@@ -77,7 +77,7 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 	}
 }
 
-// resume catches up first, because a stale cursor would repeat batches.
+// resume catches up first, because a stale cursor would redeliver batches.
 func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps emit.Deps) error {
 	read, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -97,7 +97,7 @@ type step struct {
 	accepted int64 // stamp of the batch's first event
 	next     uint64
 	results  command.JobResults
-	refused  command.JobResults // the events that the target's selection has refused; they block no key
+	rejected command.JobResults // the events that the target's selection has rejected; they block no key
 	resolved []uint64           // the dead letters to close as delivered
 	filtered []uint64           // the poison to close as filtered
 	made     bool               // the results are complete

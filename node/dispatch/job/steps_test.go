@@ -26,7 +26,7 @@ func (h *harness) preview(c command.JobStart, to string, limit uint64) (Preview,
 }
 
 // unreadable makes reads of the entry with the event seq fail, until the result is called.
-func (h *harness) unreadable(seq int, err error) (mend func()) {
+func (h *harness) unreadable(seq int, err error) (fix func()) {
 	log := h.Log.(*testbed.MemLog)
 	log.BeforeRead = func(index uint64) error {
 		if index == h.positions[seq-1].Index {
@@ -73,7 +73,7 @@ func TestADryRunCountsWhatTheJobThenDoes(t *testing.T) {
 
 func TestRefusedEventsAreCountedOnceHoweverManyThereAre(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
-		const n = 2*maxRefused + 1
+		const n = 2*maxRejected + 1
 		h.finished(n, delivery.Dead, 503)
 		h.addEmitter(spec.Emitter{Filter: `data.id == "65"`})
 		p, err := h.preview(command.JobStart{}, "other", 100)
@@ -92,7 +92,7 @@ func TestAJobSkipsNothingThatItCannotReadYet(t *testing.T) {
 			for range 3 {
 				h.finished(2, delivery.Dead, 503)
 			}
-			mend := h.unreadable(3, errors.New("the disk is busy"))
+			fix := h.unreadable(3, errors.New("the disk is busy"))
 			_, err := h.preview(s.start, s.to, 100)
 			require.ErrorContains(t, err, "the disk is busy")
 			h.start(s.start, s.to)
@@ -100,7 +100,7 @@ func TestAJobSkipsNothingThatItCannotReadYet(t *testing.T) {
 			h.runFor(time.Minute)
 			require.EqualValues(t, 3, h.job().Next)
 			require.Less(t, h.ReadIndexCalls.Load()-before, int64(2*time.Minute/restartPause), "it pauses between two tries")
-			mend()
+			fix()
 			h.finish(6, 0, 0, 0)
 			require.Equal(t, 6, h.attempts)
 		})
@@ -218,7 +218,7 @@ func TestAStoppingOwnerCommitsWhatItHasSent(t *testing.T) {
 func TestTheNextJobFollowsACancelledOneAtOnce(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(2, delivery.Dead, 503)
-		h.refuse(1, transient(429))
+		h.reject(1, transient(429))
 		h.start(command.JobStart{Type: "t.1"}, "e")
 		h.own()
 		time.Sleep(time.Second)
@@ -232,7 +232,7 @@ func TestTheNextJobFollowsACancelledOneAtOnce(t *testing.T) {
 func TestARequestThatWasNotMadeCostsAJobNoAttempt(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(1, delivery.Dead, 503)
-		h.answer = func(*emit.Batch) emit.Result {
+		h.response = func(*emit.Batch) emit.Result {
 			return emit.Result{OK: h.attempts > 20, NotMade: h.attempts <= 20, Class: delivery.ClassPermanent}
 		}
 		h.start(command.JobStart{}, "e")
@@ -246,7 +246,7 @@ func TestAJobOverTheLogGoesOnBehindAFailureOnlyIfTheChannelSkips(t *testing.T) {
 			h.channel.OnKeyFailure = onFailure
 			h.Put(h.channel)
 			h.finished(4, delivery.Delivered, 200)
-			h.refuse(1, emit.Result{Class: delivery.ClassPermanent})
+			h.reject(1, emit.Result{Class: delivery.ClassPermanent})
 			h.start(command.JobStart{FromLog: true}, "e")
 			h.finish(delivered, 4-delivered, 0, 0)
 		})
@@ -265,7 +265,7 @@ func TestPoisonInsideADeadBatchIsSentApartAndOnlyByForce(t *testing.T) {
 			var cursors []uint64
 			h.AfterPropose = func([]byte) error { cursors = append(cursors, h.job().Next); return nil }
 			h.start(command.JobStart{Force: force, Interval: int64(time.Second)}, "e")
-			h.answer = func(b *emit.Batch) emit.Result {
+			h.response = func(b *emit.Batch) emit.Result {
 				return emit.Result{OK: b.First != 2 || h.attempts > 2, Class: delivery.ClassTransient}
 			}
 			h.finish(uint64(len(want)), 0, 0, 0)

@@ -31,14 +31,14 @@ func outcomeBytes(o *emit.Outcome) int { return 120 + len(o.Reason) + 15*len(o.P
 type proposer struct {
 	deps Deps
 	info fsm.EmitterInfo
-	// overShare is set while the channel has its share of the rows for failed attempts.
-	overShare atomic.Bool
+	// overQuota is set while the channel has reached its quota of the rows for failed attempts.
+	overQuota atomic.Bool
 }
 
 // Propose returns nil once the outcomes are committed, and emit.ErrStaleEpoch when another owner has taken
 // over.
 func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
-	outcomes = p.withinShare(outcomes)
+	outcomes = p.withinQuota(outcomes)
 	for len(outcomes) > 0 {
 		n, size := 0, 0
 		for n < len(outcomes) {
@@ -91,7 +91,8 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 // volumeWriter writes an emitter's dead letters to this node's volume.
 type volumeWriter struct{ deps Deps }
 
-// Write returns once the records are fsynced. It fails while the channel has its share of the volume or of the memory.
+// Write returns once the records are fsynced. It fails while the channel has reached its quota of the volume or of the
+// memory.
 func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) error {
 	records := make([]dlq.Record, len(letters))
 	for i := range letters {

@@ -157,5 +157,5 @@ func TestAChannelOverItsShareLosesOnlyReportsOfFirstFailures(t *testing.T) {
 	p := &proposer{deps: depsOf(b), info: owned(b)}
 	p.deps.Rows = NewRowGate(b.Machine, 0)
 	others := []emit.Outcome{{Kind: delivery.Attempted}, {Kind: delivery.Delivered}, {Kind: delivery.Lost}, {Kind: delivery.Dead}, {Kind: delivery.Poison}}
-	require.Equal(t, others, p.withinShare(append([]emit.Outcome{{First: 1, Kind: delivery.Failed}}, others...)))
+	require.Equal(t, others, p.withinQuota(append([]emit.Outcome{{First: 1, Kind: delivery.Failed}}, others...)))
 }

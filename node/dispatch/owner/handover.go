@@ -12,7 +12,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-// A handover moves an emitter without repeating deliveries. The leader first names the next owner. The
+// A handover moves an emitter without duplicate deliveries. The leader first names the next owner. The
 // current owner stops the emitter, commits its outcomes, and then assigns it to the next owner. If it takes
 // too long, the leader reassigns the emitter as if the owner had died. If the next owner disappears first,
 // the leader cancels the handover, and the owner restarts the emitter in the same epoch.
@@ -155,7 +155,7 @@ func (r *Runners) stopAll() (uncommitted map[delivery.EmitterRef]bool) {
 }
 
 // endedUncommitted waits for a runner and reports whether it left uncommitted outcomes. If so, it marks the
-// node as not drained, unless the emitter has moved: the new owner then repeats those deliveries.
+// node as not drained, unless the emitter has moved: the new owner then makes those deliveries again.
 func (r *Runners) endedUncommitted(run *runner) bool {
 	<-run.done
 	if !run.uncommitted {

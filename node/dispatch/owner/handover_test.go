@@ -73,7 +73,7 @@ func (r *receiver) end(node string) {
 	r.now[node]--
 }
 
-func (r *receiver) repeats() (n int) {
+func (r *receiver) duplicates() (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, times := range r.seen {
@@ -159,7 +159,7 @@ func TestAPlannedMoveRepeatsNothing(t *testing.T) {
 				require.Empty(t, p.emitter().NextOwner)
 			}
 			p.end()
-			require.Zero(t, p.r.repeats())
+			require.Zero(t, p.r.duplicates())
 			require.False(t, p.r.both, "both sent at once")
 			require.NotZero(t, p.r.by["n1"])
 			require.NotZero(t, p.r.by["n2"])
@@ -175,7 +175,7 @@ func TestAMoveWithoutAHandoverIsSeenByTheReceiver(t *testing.T) {
 		p.Own(p.emitter(), "n2")
 		p.sends(time.Second)
 		p.end()
-		require.NotZero(t, p.r.repeats())
+		require.NotZero(t, p.r.duplicates())
 	})
 }
 
@@ -194,7 +194,7 @@ func TestAPlannedMoveWaitsForABoundedTime(t *testing.T) {
 		}
 		require.Less(t, time.Since(began), handoverLimit, "before the leader would")
 		p.end()
-		require.NotZero(t, p.r.repeats())
+		require.NotZero(t, p.r.duplicates())
 	})
 }
 
@@ -225,7 +225,7 @@ func TestStoppingNodeHandsOverItsEmitters(t *testing.T) {
 		require.Equal(t, "n2", p.emitter().Owner)
 		p.sends(time.Second)
 		p.end()
-		require.Zero(t, p.r.repeats())
+		require.Zero(t, p.r.duplicates())
 	})
 }
 
@@ -332,7 +332,7 @@ func TestANodeThatLeavesIsVacatedAtOnce(t *testing.T) {
 		run(t, placerOf(p.Bed, &nodes).Run, 2*time.Second)
 		require.Equal(t, "n2", p.emitter().Owner)
 		p.end()
-		require.Zero(t, p.r.repeats())
+		require.Zero(t, p.r.duplicates())
 	})
 }
 
@@ -345,7 +345,7 @@ func TestVacateWaitsUntilANodeHasNothingLeft(t *testing.T) {
 		require.Equal(t, "n2", p.emitter().Owner)
 		p.sends(time.Second)
 		p.end()
-		require.Zero(t, p.r.repeats())
+		require.Zero(t, p.r.duplicates())
 
 		b := testbed.New(t) // its node does not run
 		b.Put(orders(stdout("out")))
@@ -416,7 +416,7 @@ func TestOwnerKeepsItsEpochIfItsHeirIsGone(t *testing.T) {
 		p.sends(10 * time.Second)
 		p.end()
 		require.Equal(t, before.Epoch, p.emitter().Epoch)
-		require.Zero(t, p.r.repeats())
+		require.Zero(t, p.r.duplicates())
 		require.Zero(t, p.r.by["n2"])
 	})
 }

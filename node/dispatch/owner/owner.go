@@ -153,7 +153,7 @@ func (r *Runners) Run(ctx context.Context) {
 	}
 }
 
-// awaitCaughtUp waits until this node has caught up after its start. With stale state it would repeat
+// awaitCaughtUp waits until this node has caught up after its start. With stale state it would duplicate
 // deliveries, or deliver for emitters that have moved.
 func (r *Runners) awaitCaughtUp(ctx context.Context) bool {
 	for r.deps.CaughtUp != nil && !r.deps.CaughtUp() {

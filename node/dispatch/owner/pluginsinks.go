@@ -23,7 +23,7 @@ type PluginSinks struct {
 }
 
 // Open returns a sink for the destination of e. Marks and epochs are the sender's. So a replay through another
-// emitter neither fences that emitter nor is taken for one of its repeats.
+// emitter neither fences that emitter nor is taken for one of its retries.
 func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error) {
 	info, ok := s.Machine.Emitter(sender.EmitterRef)
 	first, _ := s.Machine.ChannelByIndex(sender.ChannelIndex)

@@ -12,7 +12,7 @@ import (
 	"penstock/node/storage/retention"
 )
 
-// maxQueuedBytes is half of the largest answer between nodes.
+// maxQueuedBytes is half of the largest response between nodes.
 const maxQueuedBytes = 8 << 20
 
 // markForQueues marks the events that are addressed to another emitter, and those that no worker could receive.

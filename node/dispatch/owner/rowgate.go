@@ -33,7 +33,7 @@ func NewRowGate(m *fsm.Machine, maxOpen int64) *RowGate {
 	return &RowGate{machine: m, maxOpen: maxOpen}
 }
 
-// admit calls store if the letters, which are all of one emitter, fit their channel's share. A nil gate admits all.
+// admit calls store if the letters, which are all of one emitter, fit their channel's quota. A nil gate admits all.
 func (g *RowGate) admit(letters []emit.DeadLetter, store func() error) error {
 	if g == nil || len(letters) == 0 {
 		return store()
@@ -58,8 +58,8 @@ func (g *RowGate) reserve(next *write) error {
 	// Forget before counting. A write that is applied in between then counts twice, and not never.
 	g.written = slices.DeleteFunc(g.written, func(w *write) bool {
 		e, ok := g.machine.Emitter(w.EmitterRef)
-		repeated := w.EmitterRef == next.EmitterRef && w.last == next.last
-		return !ok || e.Epoch != w.epoch || repeated || g.machine.Resolved(w.EmitterRef, w.last)
+		retried := w.EmitterRef == next.EmitterRef && w.last == next.last
+		return !ok || e.Epoch != w.epoch || retried || g.machine.Resolved(w.EmitterRef, w.last)
 	})
 	ch, _ := g.machine.ChannelByIndex(next.ChannelIndex)
 	own, all := g.machine.RowsOf(next.ChannelIndex)
@@ -90,10 +90,10 @@ func (g *RowGate) owners(ch fsm.ChannelInfo) int64 {
 	return int64(max(len(nodes), 1))
 }
 
-// withinShare leaves out the first failures of batches while the channel has its share of the rows for them. The
+// withinQuota leaves out the first failures of batches while the channel has reached its quota of the rows for them. The
 // batches stay pending and are retried. To hold the emitter instead would keep it from ever freeing a row.
 // A queue needs every row, so it asks queueDeps.MayLease first.
-func (p *proposer) withinShare(outcomes []emit.Outcome) []emit.Outcome {
+func (p *proposer) withinQuota(outcomes []emit.Outcome) []emit.Outcome {
 	g, failed := p.deps.Rows, func(o emit.Outcome) bool { return o.Kind == delivery.Failed }
 	if g == nil || p.info.Spec.Queue != nil || !slices.ContainsFunc(outcomes, failed) {
 		return outcomes
@@ -114,12 +114,12 @@ func (p *proposer) withinShare(outcomes []emit.Outcome) []emit.Outcome {
 		use.Used++
 		return false
 	})
-	if len(kept) < len(outcomes) && !p.overShare.Swap(true) {
+	if len(kept) < len(outcomes) && !p.overQuota.Swap(true) {
 		p.deps.Logger.Warn("channel has reached its quota of the rows for failed attempts; further batches are retried without one",
 			"channel", p.info.Channel, "emitter", p.info.Emitter, "rows", use.Own, "limit", use.Limit)
 	}
 	if use.Fits(use.Limit / 8) {
-		p.overShare.Store(false)
+		p.overQuota.Store(false)
 	}
 	return kept
 }

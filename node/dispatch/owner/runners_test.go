@@ -285,16 +285,16 @@ func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 }
 
 // refusingFirst refuses the channel's first event for a minute, and accepts all others.
-type refusingFirst struct{ until time.Time }
+type rejectingFirst struct{ until time.Time }
 
-func (s refusingFirst) Deliver(_ context.Context, b *emit.Batch) emit.Result {
+func (s rejectingFirst) Deliver(_ context.Context, b *emit.Batch) emit.Result {
 	if b.First == 1 && time.Now().Before(s.until) {
 		return emit.Result{Class: delivery.ClassTransient, Status: 503}
 	}
 	return emit.Result{OK: true}
 }
 
-func (refusingFirst) Close() error { return nil }
+func (rejectingFirst) Close() error { return nil }
 
 // Right after its start a node has an old state, and would resend delivered events.
 func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 // failFirstFor runs the bed's emitter until the test ends. Its destination fails the first event for d.
 func failFirstFor(t *testing.T, b *testbed.Bed, d time.Duration) {
-	sink, runners := refusingFirst{until: time.Now().Add(d)}, New(depsOf(b))
+	sink, runners := rejectingFirst{until: time.Now().Add(d)}, New(depsOf(b))
 	runners.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return sink, nil }
 	ctx, cancel := context.WithCancel(context.Background())
 	var run sync.WaitGroup

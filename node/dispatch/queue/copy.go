@@ -84,7 +84,7 @@ func (s *Service) copyOf(b *emit.Batch, d *emit.Delivery, emitter, from string) 
 	id, sent := s.Origin(&d.Event, d.Position, d.Accepted)
 	e := d.Event
 	e.Extensions = slices.Clone(e.Extensions)
-	e.ServerID = false // so that a repeat is a duplicate
+	e.ServerID = false // so that a retry is a duplicate
 	e.SetOwn(event.ExtensionQueue, emitter)
 	e.SetOwn(event.ExtensionCopy, fmt.Sprint(b.ID, "/", d.Seq))
 	e.SetOwn(event.ExtensionMessageID, id)

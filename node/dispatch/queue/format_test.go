@@ -20,7 +20,7 @@ var (
 	ref     = delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}
 	receipt = emit.Receipt{Seq: 300, Attempt: 2}
 	handles = newHandles(event.HashKey{1}, [16]byte{2}, ref)
-	sample  = answer{Settled: []emit.Settled{emit.Done}, Counts: Counts{1, 2, 3}, Ready: true, Full: true, received: []emit.Received{{
+	sample  = result{Settled: []emit.Settled{emit.Done}, Counts: Counts{1, 2, 3}, Ready: true, Full: true, received: []emit.Received{{
 		Receipt: receipt, Position: event.Position{Index: 5, Ordinal: 6}, Accepted: 7, First: 8,
 		Event: &event.Event{ID: "i", Source: "s", Type: "t", DataKind: event.DataText, Data: []byte("a\nb")},
 	}}}
@@ -44,7 +44,7 @@ func TestTheFormatsKeepTheirBytes(t *testing.T) {
 	q, err := decodeRequest(fixture(t, "request.bin", asked.encode()))
 	require.NoError(t, err)
 	require.Equal(t, asked, q)
-	a, err := decodeAnswer(fixture(t, "result.bin", sample.encode()))
+	a, err := decodeResult(fixture(t, "result.bin", sample.encode()))
 	require.NoError(t, err)
 	require.Equal(t, sample, a)
 	r, ok := handles.Parse(string(fixture(t, "handle.txt", []byte(handles.Of(receipt)))))
@@ -68,8 +68,8 @@ func TestAChangedHandleAndOneFromBeforeARestoreAreRefused(t *testing.T) {
 func FuzzAnAnswerKeepsItsEvents(f *testing.F) {
 	f.Add(sample.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if a, err := decodeAnswer(b); err == nil {
-			again, err := decodeAnswer(a.encode())
+		if a, err := decodeResult(b); err == nil {
+			again, err := decodeResult(a.encode())
 			require.NoError(t, err)
 			require.Equal(t, a.received, again.received)
 		}

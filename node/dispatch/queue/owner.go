@@ -24,7 +24,7 @@ func (s *Service) Serve(r Runners) {
 }
 
 // handler serves a method at the owner. peerauth has checked the caller's role for the name in the request.
-func (s *Service) handler(r Runners, serve func(context.Context, *emit.Control, request) (answer, error)) peer.Handler {
+func (s *Service) handler(r Runners, serve func(context.Context, *emit.Control, request) (result, error)) peer.Handler {
 	return func(ctx context.Context, from string, body []byte) ([]byte, error) {
 		q, err := decodeRequest(body)
 		if err != nil {
@@ -45,7 +45,7 @@ func (s *Service) handler(r Runners, serve func(context.Context, *emit.Control, 
 }
 
 // receiveHere pays for a linearizable read only if the worker would otherwise get less than it wants, and will not wait.
-func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (a answer, err error) {
+func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (a result, err error) {
 	q.AllOrNone = q.Latest
 	if a.received, err = c.Receive(ctx, q.Receive); q.Latest && len(a.received) == 0 && err == nil {
 		if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
@@ -55,20 +55,20 @@ func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (
 		a.received, err = c.Receive(ctx, q.Receive)
 	}
 	if errors.Is(err, emit.ErrTooManyLeases) {
-		return answer{Full: true}, nil
+		return result{Full: true}, nil
 	}
 	if errors.Is(err, emit.ErrUnreadable) {
-		return answer{Failure: err.Error()}, nil
+		return result{Failure: err.Error()}, nil
 	}
 	return a, err
 }
 
 // settleHere looks up the events that the Run does not have. A worker must not believe that it has finished a dead letter.
-func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (a answer, err error) {
+func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (a result, err error) {
 	a.Settled, err = c.Settle(ctx, q.Worker, q.Settlements)
-	for i, result := range a.Settled {
+	for i, settled := range a.Settled {
 		seq := q.Settlements[i].Seq
-		if result != emit.NotPending {
+		if settled != emit.NotPending {
 			continue
 		}
 		if !s.deps.Machine.Resolved(q.Ref, seq) { // the leader confirms an outcome before this node applies it
@@ -83,7 +83,7 @@ func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (a
 	return a, err
 }
 
-func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (a answer, err error) {
+func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (a result, err error) {
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 		return a, err
 	}
@@ -99,8 +99,8 @@ func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (a 
 // awaitFor is short, because nothing else tells a waiting node that the owner is cut off.
 const awaitFor = 2 * time.Second
 
-func awaitHere(ctx context.Context, c *emit.Control, q request) (answer, error) {
+func awaitHere(ctx context.Context, c *emit.Control, q request) (result, error) {
 	ctx, cancel := context.WithTimeout(ctx, awaitFor)
 	defer cancel()
-	return answer{Ready: c.AwaitReady(ctx, q.from)}, nil
+	return result{Ready: c.AwaitReady(ctx, q.from)}, nil
 }

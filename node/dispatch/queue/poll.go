@@ -28,7 +28,7 @@ type Poll struct {
 // Receive returns leased events, or none after the wait. Once ctx has ended it begins no lease, and returns no error. A
 // call that is under way then goes on, so that its events are not left leased to nobody.
 //
-// The error is emit.ErrNoQueue, emit.ErrTooManyLeases, peer.ErrForbidden, that of p.Admit, or says that no owner answered.
+// The error is emit.ErrNoQueue, emit.ErrTooManyLeases, peer.ErrForbidden, that of p.Admit, or says that no owner responded.
 func (s *Service) Receive(ctx context.Context, q Queue, p Poll) ([]emit.Received, error) {
 	end := time.Now().Add(p.Wait)
 	if p.Wait > 0 && s.lines.idle(q.Ref) && !s.await(ctx, q, end) {
@@ -47,16 +47,16 @@ func (s *Service) Receive(ctx context.Context, q Queue, p Poll) ([]emit.Received
 	}
 }
 
-func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received, refusal error) {
+func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received, rejection error) {
 	ctx, cancel := context.WithTimeout(ctx, p.Within)
 	defer cancel()
-	a, err := persist(ctx, func() (answer, error) {
+	a, err := persist(ctx, func() (result, error) {
 		if err := s.receives.Acquire(ctx, q.Name); err != nil {
-			return answer{}, err
+			return result{}, err
 		}
 		defer s.receives.Release(q.Name)
-		if refusal = p.Admit(); refusal != nil || ctx.Err() != nil {
-			return answer{}, ctx.Err()
+		if rejection = p.Admit(); rejection != nil || ctx.Err() != nil {
+			return result{}, ctx.Err()
 		}
 		return s.call(context.WithoutCancel(ctx), methodReceive, request{Queue: q, Receive: p.Receive, Latest: p.Wait == 0})
 	})
@@ -65,7 +65,7 @@ func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received
 	} else if a.Failure != "" {
 		err = errors.New(a.Failure)
 	}
-	return a.received, cmp.Or(refusal, err)
+	return a.received, cmp.Or(rejection, err)
 }
 
 // busyPause is the interval at which a node tries to receive if the owner has no slot for its wait.

@@ -59,7 +59,7 @@ type Counts struct {
 // Settle returns a result for each settlement once all are committed. emit.NotPending means that the event has left the
 // queue for good. After an error other than emit.ErrNoQueue and peer.ErrForbidden, they may have been committed.
 func (s *Service) Settle(ctx context.Context, q Queue, worker string, all []emit.Settlement) ([]emit.Settled, error) {
-	a, err := persist(ctx, func() (answer, error) {
+	a, err := persist(ctx, func() (result, error) {
 		return s.call(ctx, methodSettle, request{Queue: q, Receive: emit.Receive{Worker: worker}, Settlements: all})
 	})
 	if err == nil && len(a.Settled) != len(all) {
@@ -70,7 +70,7 @@ func (s *Service) Settle(ctx context.Context, q Queue, worker string, all []emit
 
 // Count includes everything that was committed before the call. The caller has checked the roles.
 func (s *Service) Count(ctx context.Context, q Queue) (Counts, error) {
-	a, err := persist(ctx, func() (answer, error) { return s.call(peer.WithGrant(ctx, nil), methodCount, request{Queue: q}) })
+	a, err := persist(ctx, func() (result, error) { return s.call(peer.WithGrant(ctx, nil), methodCount, request{Queue: q}) })
 	return a.Counts, err
 }
 
@@ -78,25 +78,25 @@ func (s *Service) Count(ctx context.Context, q Queue) (Counts, error) {
 const callWithin = 4 * time.Second
 
 // call asks the owner once.
-func (s *Service) call(ctx context.Context, method string, q request) (answer, error) {
+func (s *Service) call(ctx context.Context, method string, q request) (result, error) {
 	e, ok := s.deps.Machine.Queue(q.Name)
 	switch {
 	case !ok || e.EmitterRef != q.Ref:
-		return answer{}, emit.ErrNoQueue
+		return result{}, emit.ErrNoQueue
 	case e.Owner == "":
-		return answer{}, errors.New("the queue has no owner yet")
+		return result{}, errors.New("the queue has no owner yet")
 	}
 	ctx, cancel := context.WithTimeout(ctx, callWithin)
 	defer cancel()
 	b, err := s.deps.Cluster.Call(ctx, e.Owner, method, q.encode())
 	if err != nil {
-		return answer{}, err
+		return result{}, err
 	}
-	return decodeAnswer(b)
+	return decodeResult(b)
 }
 
-// persist repeats try until it has an answer, a final refusal, or no time left.
-func persist(ctx context.Context, try func() (answer, error)) (answer, error) {
+// persist calls try until it has a response, a final rejection, or no time left.
+func persist(ctx context.Context, try func() (result, error)) (result, error) {
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
 		a, err := try()
 		if err == nil || errors.Is(err, emit.ErrNoQueue) || errors.Is(err, peer.ErrForbidden) {

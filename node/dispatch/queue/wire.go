@@ -13,7 +13,7 @@ import (
 )
 
 // The methods between nodes. The frame of package peer has the checksum.
-// The version in a request also covers its answer. A new version needs a feature level, for rolling upgrades.
+// The version in a request also covers its response. A new version needs a feature level, for rolling upgrades.
 const (
 	methodReceive = "queue.receive"
 	methodSettle  = "queue.settle"
@@ -23,8 +23,8 @@ const (
 
 var errMalformed = errors.New("malformed response of the queue's owner")
 
-// answer has the results of all methods.
-type answer struct {
+// result has the results of all methods.
+type result struct {
 	Settled []emit.Settled `json:"settled,omitempty"`
 	Counts  Counts         `json:"counts,omitzero"`
 	Ready   bool           `json:"ready,omitempty"`
@@ -39,7 +39,7 @@ const receivedHeader = 44
 // encode leaves the events out of the JSON, because they are most of the bytes. Integers are little-endian.
 //
 //	| JSON | 0x0A | { seq u64 | index u64 | accepted i64 | first i64 | attempt u32 | ordinal u32 | length u32 | event } ... |
-func (a answer) encode() []byte {
+func (a result) encode() []byte {
 	b, _ := json.Marshal(a) // cannot fail for these types
 	size, le := 1, binary.LittleEndian
 	for _, r := range a.received {
@@ -57,19 +57,19 @@ func (a answer) encode() []byte {
 	return b
 }
 
-func decodeAnswer(b []byte) (a answer, err error) {
+func decodeResult(b []byte) (a result, err error) {
 	text, b, _ := bytes.Cut(b, []byte("\n"))
 	if err := json.Unmarshal(text, &a); err != nil {
-		return answer{}, fmt.Errorf("%w: %w", errMalformed, err)
+		return result{}, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	for le := binary.LittleEndian; len(b) > 0; {
 		if len(b) < receivedHeader || int(le.Uint32(b[40:])) > len(b)-receivedHeader {
-			return answer{}, errMalformed
+			return result{}, errMalformed
 		}
 		end := receivedHeader + int(le.Uint32(b[40:]))
 		e, err := event.DecodeRecord(b[receivedHeader:end])
 		if err != nil {
-			return answer{}, fmt.Errorf("%w: %w", errMalformed, err)
+			return result{}, fmt.Errorf("%w: %w", errMalformed, err)
 		}
 		a.received = append(a.received, emit.Received{
 			Receipt:  emit.Receipt{Seq: le.Uint64(b), Attempt: le.Uint32(b[32:])},

@@ -27,16 +27,16 @@ func gateOf(t *testing.T, s spec.Selection) (*Gate, *testbed.Bed) {
 const failing = `1 / (size(event.id) - 1) > 0` // for an id of one letter
 
 func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
-	const sent, closed, refused = "sent", "closed", "refused"
+	const sent, closed, rejected = "sent", "closed", "refused"
 	for _, c := range []struct {
 		selection       spec.Selection
 		unsent, foreign string
 	}{
 		{spec.Selection{}, sent, sent},
-		{spec.Selection{Filter: "false"}, closed, refused},
-		{spec.Selection{Types: []string{"other"}}, closed, refused},
-		{spec.Selection{Filter: failing}, refused, refused},
-		{spec.Selection{Draining: true}, sent, refused},
+		{spec.Selection{Filter: "false"}, closed, rejected},
+		{spec.Selection{Types: []string{"other"}}, closed, rejected},
+		{spec.Selection{Filter: failing}, rejected, rejected},
+		{spec.Selection{Draining: true}, sent, rejected},
 	} {
 		g, _ := gateOf(t, c.selection)
 		decide := func(d fsm.DeadLetter, invalid bool) string {
@@ -46,7 +46,7 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 			case choice.Filtered:
 				return closed
 			case choice.Rejection != "":
-				return refused
+				return rejected
 			}
 			return sent
 		}

@@ -192,7 +192,7 @@ func (r *Router) round(ctx context.Context, filters []*emitterFilter) (advanced 
 	return len(verdicts) > 0, nil
 }
 
-// commit returns once this node has applied the verdicts, so that the next round does not repeat them.
+// commit returns once this node has applied the verdicts, so that the next round does not decide them again.
 func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -200,7 +200,7 @@ func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) er
 	if err != nil {
 		return err
 	}
-	if result.Status == command.Malformed { // any other refusal means that this node's state is behind
+	if result.Status == command.Malformed { // any other rejection means that this node's state is behind
 		return fmt.Errorf("verdicts rejected: %v", result.Status)
 	}
 	for ctx.Err() == nil {

@@ -50,7 +50,7 @@ func (w *Workers) Check() error {
 type selector struct {
 	spec.Selection
 	compiled *filter.Filter
-	err      error // this version refuses an expression that another one accepted
+	err      error // this version rejects an expression that another one accepted
 }
 
 func (s *selector) use(selection spec.Selection) {

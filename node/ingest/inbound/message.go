@@ -85,8 +85,8 @@ func beginsWithBoundary(body []byte, contentType string) bool {
 	return string(bytes.TrimSpace(first)) == "--"+parameters["boundary"]
 }
 
-// Challenge returns the answer if the sender only tests the URL. Such a message is not an event.
-func (m Message) Challenge() (answer string, ok bool) {
+// Challenge returns the response if the sender only tests the URL. Such a message is not an event.
+func (m Message) Challenge() (response string, ok bool) {
 	if m.channel.Inbound.Scheme != spec.SchemeSlack {
 		return "", false
 	}
@@ -139,7 +139,7 @@ func (m Message) whole(newID func() string) (event.Event, error) {
 }
 
 // split returns an event for each element. Its id is that of the webhook with the element's number, unless id_from
-// gives one. Either way a repeated webhook has the same ids.
+// gives one. Either way a retried webhook has the same ids.
 func (m Message) split(whole event.Event, lim event.Limits, newID func() string) ([]event.Event, error) {
 	text := whole.Data
 	if !payload.IsJSON(whole.DataContentType) { // a form may hold the JSON

@@ -126,8 +126,8 @@ func TestTheUnsignedContentTypeCannotHideTheFieldsOfABody(t *testing.T) {
 
 func TestOnlySlackTestsItsURL(t *testing.T) {
 	for _, c := range []struct {
-		scheme, body, answer string
-		test                 bool
+		scheme, body, response string
+		test                   bool
 	}{
 		{spec.SchemeSlack, `{"type": "url_verification", "challenge": "c"}`, "c", true},
 		{spec.SchemeSlack, `ssl_check=1`, "", true},
@@ -137,7 +137,7 @@ func TestOnlySlackTestsItsURL(t *testing.T) {
 		{spec.SchemeSlack, `{"type": "event_callback", "challenge": "c"}`, "", false},
 		{spec.SchemeStripe, `{"type": "url_verification", "challenge": "c"}`, "", false},
 	} {
-		answer, test := request(c.body).Message(channel(spec.Inbound{Scheme: c.scheme})).Challenge()
-		require.Equal(t, []any{c.answer, c.test}, []any{answer, test}, c.body)
+		response, test := request(c.body).Message(channel(spec.Inbound{Scheme: c.scheme})).Challenge()
+		require.Equal(t, []any{c.response, c.test}, []any{response, test}, c.body)
 	}
 }

@@ -26,7 +26,7 @@ type signature struct {
 	ambiguous     error // set if the signed text does not determine the request
 }
 
-// Strict decoding refuses a second spelling of the same bytes.
+// Strict decoding rejects a second spelling of the same bytes.
 var decodeBase64 = base64.StdEncoding.Strict().DecodeString
 
 // signatureOf follows each sender's documentation, which docs/guides/inbound.md links. An unknown scheme has no candidates.

@@ -1,7 +1,7 @@
 // Package intake checks events against their channel's spec before they are committed: id_from, key_from,
 // type_from, on_missing_key, types and schema. Every way into a channel uses it.
 //
-// It decides which events are refused and which are poison. It reads no requests and commits nothing.
+// It decides which events are rejected and which are poison. It reads no requests and commits nothing.
 package intake
 
 import (
@@ -23,7 +23,7 @@ type Policy uint8
 const (
 	// FollowSpec applies the channel's on_invalid. It is for producers, which can correct a request.
 	FollowSpec Policy = iota
-	// KeepInvalid makes every invalid event poison. It is for senders that never repeat or correct a record.
+	// KeepInvalid makes every invalid event poison. It is for senders that never retry or correct a record.
 	KeepInvalid
 	// Unchecked takes every event as it is. It is for copies of events that a channel has accepted before.
 	Unchecked
@@ -86,7 +86,7 @@ func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 			continue
 		}
 		keep := ch.Spec.OnInvalid == "poison" || v.Field == fieldDataSchema
-		// Without an id, each repeat of the request would add another poison event.
+		// Without an id, each retry of the request would add another poison event.
 		if policy == FollowSpec && (!keep || lacksID(&ch.Spec, &events[i])) {
 			v.Ordinal = i
 			return nil, nil, v

@@ -74,7 +74,7 @@ func (p *Publisher) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case c := <-p.calls:
-			c.answer <- p.serve(ctx, c.Request)
+			c.response <- p.serve(ctx, c.Request)
 		case <-time.After(interval):
 			// Trying again after a conflict would overwrite the evidence as soon as the log has grown.
 			if p.leads() && !errors.Is(p.failure, errConflict) {

@@ -20,11 +20,11 @@ import (
 
 // memoryTable implements Table. Package dynamo tests the real fence.
 type memoryTable struct {
-	mu         sync.Mutex
-	items      map[Key]Item
-	puts       int
-	limit      int // if set, writes fail once puts has reached it
-	loseAnswer bool
+	mu           sync.Mutex
+	items        map[Key]Item
+	puts         int
+	limit        int // if set, writes fail once puts has reached it
+	loseResponse bool
 }
 
 func (m *memoryTable) Put(_ context.Context, item Item) (Item, error) {
@@ -37,7 +37,7 @@ func (m *memoryTable) Put(_ context.Context, item Item) (Item, error) {
 	if old := m.items[item.Key]; old.Writer.Generation < item.Writer.Generation || old.Writer == item.Writer && old.Index < item.Index {
 		m.items[item.Key] = item
 	}
-	if m.loseAnswer {
+	if m.loseResponse {
 		return Item{}, errors.New("timeout")
 	}
 	return m.items[item.Key], nil
@@ -163,9 +163,9 @@ func TestADeposedLeaderChangesNothingAndRaisesNoAlarm(t *testing.T) {
 
 func TestAWriteWithALostAnswerIsUndoneWhenItsOffsetGoes(t *testing.T) {
 	published(t, func(t *testing.T, table *memoryTable, l *leader) {
-		table.loseAnswer = true
+		table.loseResponse = true
 		l.apply(11, at{"p": 1, "q": 1, "r": 9}).run(1)
-		table.loseAnswer = false
+		table.loseResponse = false
 		l.apply(12, at{"p": 1, "q": 1}).run(1)
 		require.Equal(t, at{"p": 1, "q": 1}, table.positions())
 	})
@@ -270,9 +270,9 @@ func TestARecreatedChannelWithAsManyEditsIsPublished(t *testing.T) {
 func TestAnOffsetThatReturnsIsWrittenAgain(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		published(t, func(t *testing.T, table *memoryTable, l *leader) {
-			table.loseAnswer = lost
+			table.loseResponse = lost
 			l.apply(11, at{"p": 1}).run(1)
-			table.loseAnswer = false
+			table.loseResponse = false
 			l.apply(12, at{"p": 1, "q": 1}).run(1)
 			require.Equal(t, at{"p": 1, "q": 1}, table.positions())
 			l.apply(13, at{"p": 1}).run(1)

@@ -16,19 +16,19 @@ type Request struct {
 	TakeOver bool `json:"take_over"` // begin a new generation, which fences every other cluster of this name
 }
 
-// Result is the leader's answer to a Request.
+// Result is the leader's response to a Request.
 type Result struct {
 	Generation uint64 `json:"generation"`
 	Through    uint64 `json:"through"`             // the table is at least as new as this index
-	Rejection  string `json:"rejection,omitempty"` // set instead of the others if a repeat would not help
+	Rejection  string `json:"rejection,omitempty"` // set instead of the others if a retry would not help
 }
 
 type call struct {
 	Request
-	answer chan answer // buffered, because the caller may be gone
+	response chan response // buffered, because the caller may be gone
 }
 
-type answer struct {
+type response struct {
 	result Result
 	err    error
 }
@@ -47,7 +47,7 @@ func (p *Publisher) handlePublish(ctx context.Context, _ string, body []byte) ([
 	if p.deps.Table == nil {
 		return json.Marshal(Result{Rejection: "offsets.table is not set on the leader"})
 	}
-	c := call{answer: make(chan answer, 1)}
+	c := call{response: make(chan response, 1)}
 	if err := json.Unmarshal(body, &c.Request); err != nil {
 		return nil, fmt.Errorf("read the request: %w", err)
 	}
@@ -57,7 +57,7 @@ func (p *Publisher) handlePublish(ctx context.Context, _ string, body []byte) ([
 		return nil, fmt.Errorf("wait for earlier writes to the table: %w", ctx.Err())
 	}
 	select {
-	case a := <-c.answer:
+	case a := <-c.response:
 		if a.err != nil {
 			return nil, a.err
 		}
@@ -67,9 +67,9 @@ func (p *Publisher) handlePublish(ctx context.Context, _ string, body []byte) ([
 	}
 }
 
-func (p *Publisher) serve(ctx context.Context, req Request) answer {
+func (p *Publisher) serve(ctx context.Context, req Request) response {
 	if !p.leads() {
-		return answer{err: errors.New("the leader has changed")}
+		return response{err: errors.New("the leader has changed")}
 	}
 	if req.TakeOver || !errors.Is(p.failure, errConflict) {
 		p.mirror = nil // an operator wants the table itself to be right, not the leader's memory of it
@@ -77,9 +77,9 @@ func (p *Publisher) serve(ctx context.Context, req Request) answer {
 	}
 	switch {
 	case errors.Is(p.failure, errConflict), errors.Is(p.failure, ErrWrongKeys):
-		return answer{result: Result{Rejection: p.failure.Error()}}
+		return response{result: Result{Rejection: p.failure.Error()}}
 	case p.failure != nil:
-		return answer{err: p.failure}
+		return response{err: p.failure}
 	}
-	return answer{result: Result{Generation: p.mirror.through.Writer.Generation, Through: p.mirror.through.Index}}
+	return response{result: Result{Generation: p.mirror.through.Writer.Generation, Through: p.mirror.through.Index}}
 }

@@ -26,11 +26,11 @@ const (
 	recordBytes = 4 << 20
 )
 
-// batch is a plugin's answer to a Read, checked and converted.
+// batch is a plugin's response to a Read, checked and converted.
 type batch struct {
 	events []event.Event
 	// overflow holds all but the last part of a record above recordBytes. Each needs a command of its own. They commit
-	// before the checkpoint, so a crash can repeat them but cannot lose them.
+	// before the checkpoint, so a crash can duplicate them but cannot lose them.
 	overflow []event.Event
 	ack      *pluginv1.AckRequest // nil if there is nothing to commit
 	// proposals has the commands for overflow and events. The session sets it.
@@ -46,19 +46,19 @@ func readRequest(limits event.Limits) *pluginv1.ReadRequest {
 }
 
 // newBatch fails only for a fault of the plugin. A bad record becomes poison.
-func newBatch(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, limits event.Limits) (*batch, error) {
-	size := proto.Size(answer)
+func newBatch(req *pluginv1.ReadRequest, response *pluginv1.SourceBatch, limits event.Limits) (*batch, error) {
+	size := proto.Size(response)
 	if size == 0 {
 		return &batch{}, nil
 	}
-	if err := checkBounds(req, answer, size); err != nil {
+	if err := checkBounds(req, response, size); err != nil {
 		return nil, err
 	}
 	b := &batch{
-		events: make([]event.Event, len(answer.Records)),
-		ack:    &pluginv1.AckRequest{Checkpoint: answer.Checkpoint, Offsets: answer.Offsets, Receipt: answer.Receipt},
+		events: make([]event.Event, len(response.Records)),
+		ack:    &pluginv1.AckRequest{Checkpoint: response.Checkpoint, Offsets: response.Offsets, Receipt: response.Receipt},
 	}
-	for i, record := range answer.Records {
+	for i, record := range response.Records {
 		switch raw, err := rawEvent(record.GetEvent()); {
 		case err != nil:
 			return nil, fmt.Errorf("record %d: %w", i, err)
@@ -75,16 +75,16 @@ func newBatch(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, limits ev
 	return b, nil
 }
 
-func checkBounds(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, size int) error {
+func checkBounds(req *pluginv1.ReadRequest, response *pluginv1.SourceBatch, size int) error {
 	switch {
-	case len(answer.Records) > int(req.MaxRecords):
-		return fmt.Errorf("%d records, but max_records is %d", len(answer.Records), req.MaxRecords)
-	case len(answer.Checkpoint) > command.MaxCheckpointBytes:
-		return fmt.Errorf("a checkpoint of %d bytes, more than %d", len(answer.Checkpoint), command.MaxCheckpointBytes)
-	case size > batchBytes && size-largest(answer.Records) > batchBytes:
+	case len(response.Records) > int(req.MaxRecords):
+		return fmt.Errorf("%d records, but max_records is %d", len(response.Records), req.MaxRecords)
+	case len(response.Checkpoint) > command.MaxCheckpointBytes:
+		return fmt.Errorf("a checkpoint of %d bytes, more than %d", len(response.Checkpoint), command.MaxCheckpointBytes)
+	case size > batchBytes && size-largest(response.Records) > batchBytes:
 		return fmt.Errorf("a batch of %d bytes, but max_bytes is %d", size, req.MaxBytes)
 	}
-	for _, o := range answer.Offsets {
+	for _, o := range response.Offsets {
 		if len(o.Partition) > event.MaxOffsetNameBytes {
 			return fmt.Errorf("a partition name of %d bytes, more than %d", len(o.Partition), event.MaxOffsetNameBytes)
 		}

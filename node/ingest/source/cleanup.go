@@ -25,7 +25,7 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	left := time.Unix(0, r.info.RemovedAt).Add(cleanupFor).Sub(r.Cluster.Now())
 	trying, cancel := context.WithTimeout(ctx, max(left, minCleanup))
 	defer cancel()
-	cleaned := r.repeat(trying, func(ctx context.Context, p Plugin) error {
+	cleaned := r.retry(trying, func(ctx context.Context, p Plugin) error {
 		sources := r.Machine.Sources()
 		if slices.ContainsFunc(sources, r.sharesUpstream) {
 			r.Logger.Warn("source not cleaned up upstream, because another source has the same configuration")
@@ -51,7 +51,7 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	return abandoned
 }
 
-// forget removes the source from the state. A refusal is final: the source is gone, or was declared again.
+// forget removes the source from the state. A rejection is final: the source is gone, or was declared again.
 func (r *runner) forget(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()

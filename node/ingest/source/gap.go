@@ -19,7 +19,7 @@ const gapPause = time.Second
 // notice it. An operator's decision begins a new revision, and so a new runner.
 func (r *runner) readToGap(ctx context.Context) {
 	var gap error
-	found := !r.info.Gap.Open && r.repeat(ctx, func(ctx context.Context, p Plugin) error {
+	found := !r.info.Gap.Open && r.retry(ctx, func(ctx context.Context, p Plugin) error {
 		err := r.read(ctx, p)
 		if plugin.IsGap(err) {
 			gap = err

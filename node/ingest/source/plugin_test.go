@@ -20,12 +20,12 @@ import (
 )
 
 // standIn is the connection to a plugin without a process.
-type standIn func(request, answer any) error
+type standIn func(request, response any) error
 
 func (standIn) GetState() connectivity.State { return connectivity.Ready }
 
-func (s standIn) Invoke(_ context.Context, _ string, request, answer any, _ ...grpc.CallOption) error {
-	return s(request, answer)
+func (s standIn) Invoke(_ context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
+	return s(request, response)
 }
 
 func withHosted(t *testing.T, conn standIn, test func(*testing.T, Hosted, Plugin)) {
@@ -58,12 +58,12 @@ func TestEachFailureOfAHostedPluginReachesItsSource(t *testing.T) {
 
 func TestAHostedPluginLearnsItsNameAndItsPoisonStaysPoisonWithACleanReason(t *testing.T) {
 	var name string
-	withHosted(t, func(request, answer any) error {
+	withHosted(t, func(request, response any) error {
 		switch request := request.(type) {
 		case *pluginv1.OpenSourceRequest:
 			name = request.Instance.GetName()
 		case *pluginv1.ReadRequest:
-			answer.(*pluginv1.SourceBatch).Records = []*pluginv1.Record{{}, {Poison: "two\nlines"}, {Poison: "\xff"}}
+			response.(*pluginv1.SourceBatch).Records = []*pluginv1.Record{{}, {Poison: "two\nlines"}, {Poison: "\xff"}}
 		}
 		return nil
 	}, func(t *testing.T, _ Hosted, p Plugin) {

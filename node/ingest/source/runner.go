@@ -36,8 +36,8 @@ func newRunner(deps Deps, info fsm.SourceInfo) *runner {
 // work is the use of one process.
 type work func(context.Context, Plugin) error
 
-// repeat calls do with a new process each time, until it succeeds or ctx ends. It reports whether do succeeded.
-func (r *runner) repeat(ctx context.Context, do work) bool {
+// retry calls do with a new process each time, until it succeeds or ctx ends. It reports whether do succeeded.
+func (r *runner) retry(ctx context.Context, do work) bool {
 	for ctx.Err() == nil {
 		if err := r.confirmOwner(ctx); err != nil {
 			r.setState(stateWaiting, err)
@@ -73,7 +73,7 @@ func (r *runner) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// whileOwner is repeat for the time of one lease. The process ends with the lease, because it may hold something
+// whileOwner is retry for the time of one lease. The process ends with the lease, because it may hold something
 // upstream that the next owner needs.
 func (r *runner) whileOwner(ctx context.Context, do work) bool {
 	var watcher sync.WaitGroup

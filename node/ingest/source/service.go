@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// retryPause is the wait for a lease, a leader or room in the channel.
+	// retryPause is the wait for a lease, a leader or capacity in the channel.
 	retryPause = 100 * time.Millisecond
 	// clusterTimeout limits one proposal or linearizable read.
 	clusterTimeout = 10 * time.Second
@@ -67,7 +67,7 @@ type Service struct {
 	}
 }
 
-// New returns a Service that answers the status requests of other nodes.
+// New returns a Service that responds to the status requests of other nodes.
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 	s.mu.runners = map[uint64]*runner{}

@@ -111,8 +111,8 @@ func (r *rig) Propose(ctx context.Context, cmd []byte) ([]byte, error) {
 	if err := r.step("propose"); err != nil {
 		return nil, err
 	}
-	answer, err := r.Bed.Propose(ctx, cmd)
-	return answer, errors.Join(err, r.step("response"))
+	response, err := r.Bed.Propose(ctx, cmd)
+	return response, errors.Join(err, r.step("response"))
 }
 
 func (r *rig) Call(context.Context, string, string, []byte) ([]byte, error)         { return nil, broken() }
@@ -309,7 +309,7 @@ func TestNonsenseFromAPluginIsRefused(t *testing.T) {
 	extension := func(kind pluginv1.ExtensionKind) *pluginv1.SourceBatch {
 		return batchOf(&pluginv1.Event{Id: "1", Extensions: []*pluginv1.Extension{{Name: "x", Value: "1}", Kind: kind}}})
 	}
-	for want, answer := range map[string]*pluginv1.SourceBatch{
+	for want, response := range map[string]*pluginv1.SourceBatch{
 		"has no id":             batchOf(nil),
 		"max_records is 2":      batchOf(nil, nil, nil),
 		"max_bytes":             batchOf(large, large),
@@ -318,7 +318,7 @@ func TestNonsenseFromAPluginIsRefused(t *testing.T) {
 		"a checkpoint of 65537": {Checkpoint: make([]byte, 64<<10+1)},
 		"a partition name":      {Offsets: []*pluginv1.Offset{{Partition: string(make([]byte, 1025))}}},
 	} {
-		_, err := newBatch(readRequest(limits), answer, limits)
+		_, err := newBatch(readRequest(limits), response, limits)
 		require.ErrorContains(t, err, want)
 	}
 }

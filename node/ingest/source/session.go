@@ -37,7 +37,7 @@ type session struct {
 type proposal struct {
 	cmd    command.SourceRequest
 	events []event.Event
-	// encoded, if set, serves the first try. The state machine refuses it if the spec has changed since.
+	// encoded, if set, serves the first try. The state machine rejects it if the spec has changed since.
 	encoded []byte
 }
 
@@ -82,11 +82,11 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 	for ctx.Err() == nil {
 		limits := s.Ingest.Limits()
 		req := readRequest(limits)
-		answer, err := s.plugin.Read(ctx, req)
+		response, err := s.plugin.Read(ctx, req)
 		if err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
-		b, err := newBatch(req, answer, limits)
+		b, err := newBatch(req, response, limits)
 		if err != nil {
 			return fmt.Errorf("the plugin broke the protocol: %w", err)
 		}
@@ -96,7 +96,7 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 		case batches <- b:
 		case <-ctx.Done():
 		}
-		if len(answer.GetRecords()) == 0 {
+		if len(response.GetRecords()) == 0 {
 			loop.Sleep(ctx, idlePause)
 		}
 	}
@@ -151,8 +151,8 @@ func (s *session) commitAll(ctx, finish context.Context, b *batch) (err error) {
 	return nil
 }
 
-// commit proposes the batch until it is committed or refused for good. Every try has the same id, so a try with an
-// unknown outcome can be repeated without relying on the dedup window.
+// commit proposes the batch until it is committed or rejected for good. Every try has the same id, so a try with an
+// unknown outcome can be retried without relying on the dedup window.
 func (s *session) commit(ctx, finish context.Context, p proposal) error {
 	for ctx.Err() == nil {
 		status, err := s.try(finish, p)

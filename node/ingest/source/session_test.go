@@ -21,13 +21,13 @@ import (
 // script is a plugin that gives its answers once, and then waits.
 type script struct {
 	*rig
-	answers []*pluginv1.SourceBatch
-	opened  []*pluginv1.OpenSourceRequest
-	acked   []*pluginv1.AckRequest
+	responses []*pluginv1.SourceBatch
+	opened    []*pluginv1.OpenSourceRequest
+	acked     []*pluginv1.AckRequest
 }
 
-func (r *rig) play(answers ...*pluginv1.SourceBatch) *script {
-	s := &script{rig: r, answers: answers}
+func (r *rig) play(responses ...*pluginv1.SourceBatch) *script {
+	s := &script{rig: r, responses: responses}
 	r.service.deps.Supervise = func(fsm.SourceInfo) Supervisor { return s }
 	return s
 }
@@ -44,11 +44,11 @@ func (s *script) Open(_ context.Context, req *pluginv1.OpenSourceRequest) error 
 	return nil
 }
 
-func (s *script) Read(context.Context, *pluginv1.ReadRequest) (answer *pluginv1.SourceBatch, _ error) {
-	if len(s.answers) > 0 {
-		answer, s.answers = s.answers[0], s.answers[1:]
+func (s *script) Read(context.Context, *pluginv1.ReadRequest) (response *pluginv1.SourceBatch, _ error) {
+	if len(s.responses) > 0 {
+		response, s.responses = s.responses[0], s.responses[1:]
 	}
-	return answer, s.step("read")
+	return response, s.step("read")
 }
 
 func (s *script) Ack(_ context.Context, req *pluginv1.AckRequest) error {
@@ -227,10 +227,10 @@ func TestEveryNodeTellsTheStateOfASource(t *testing.T) {
 
 func TestABatchAtEveryLimitIsTaken(t *testing.T) {
 	limits := event.Limits{Events: 2}.WithDefaults()
-	answer := batchOf(&pluginv1.Event{Id: "1", Data: make([]byte, recordBytes)}, &pluginv1.Event{Id: "2"})
-	answer.Checkpoint = make([]byte, command.MaxCheckpointBytes)
-	answer.Offsets = []*pluginv1.Offset{{Partition: string(make([]byte, event.MaxOffsetNameBytes))}}
-	b, err := newBatch(readRequest(limits), answer, limits)
+	response := batchOf(&pluginv1.Event{Id: "1", Data: make([]byte, recordBytes)}, &pluginv1.Event{Id: "2"})
+	response.Checkpoint = make([]byte, command.MaxCheckpointBytes)
+	response.Offsets = []*pluginv1.Offset{{Partition: string(make([]byte, event.MaxOffsetNameBytes))}}
+	b, err := newBatch(readRequest(limits), response, limits)
 	require.NoError(t, err)
 	require.Empty(t, b.overflow)
 	require.Equal(t, "1", b.events[0].ID)
@@ -291,9 +291,9 @@ func TestEveryAttributeOfARecordReachesItsEvent(t *testing.T) {
 
 func TestALargeRecordIsKeptWholeBetweenItsNeighboursEvenAsPoison(t *testing.T) {
 	limits := event.Limits{}.WithDefaults()
-	answer := batchOf(&pluginv1.Event{Id: "a"}, &pluginv1.Event{Id: "b", Data: make([]byte, recordBytes+1)}, &pluginv1.Event{Id: "c"})
-	answer.Records[1].Poison = "no schema"
-	b, err := newBatch(readRequest(limits), answer, limits)
+	response := batchOf(&pluginv1.Event{Id: "a"}, &pluginv1.Event{Id: "b", Data: make([]byte, recordBytes+1)}, &pluginv1.Event{Id: "c"})
+	response.Records[1].Poison = "no schema"
+	b, err := newBatch(readRequest(limits), response, limits)
 	require.NoError(t, err)
 	sizes := map[string]int{}
 	for _, e := range append(b.overflow, b.events...) {

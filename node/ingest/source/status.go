@@ -60,7 +60,7 @@ func (s *Service) Status(ctx context.Context, channel string, consumer bool) []a
 	return all
 }
 
-// StatusOf describes a source by the result of HealthHere on its owner, which is nil if the owner does not answer.
+// StatusOf describes a source by the result of HealthHere on its owner, which is nil if the owner does not respond.
 func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) apitype.Source {
 	health := reported[info.Index]
 	st := apitype.Source{
@@ -93,12 +93,12 @@ func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) ap
 	return st
 }
 
-// ask returns nil if the node does not answer.
+// ask returns nil if the node does not respond.
 func (s *Service) ask(ctx context.Context, node, channel string) (reported map[uint64]Health) {
 	ctx, cancel := context.WithTimeout(ctx, statusWithin)
 	defer cancel()
-	answer, err := s.deps.Cluster.Call(ctx, node, statusMethod, []byte(channel))
-	if err != nil || json.Unmarshal(answer, &reported) != nil {
+	response, err := s.deps.Cluster.Call(ctx, node, statusMethod, []byte(channel))
+	if err != nil || json.Unmarshal(response, &reported) != nil {
 		return nil
 	}
 	return reported

@@ -48,7 +48,7 @@ type Bed struct {
 	BeforePropose func(ctx context.Context, cmd []byte) error
 	// AfterPropose runs after a commit. An error is returned to the proposer despite the commit.
 	AfterPropose func(cmd []byte) error
-	// OnCall answers requests to other nodes.
+	// OnCall responds to requests to other nodes.
 	OnCall func(node string, body []byte) ([]byte, error)
 	// ReadIndexError is returned by ReadIndex.
 	ReadIndexError error
@@ -60,9 +60,9 @@ type Bed struct {
 
 	mu struct {
 		sync.Mutex
-		index uint64
-		stamp int64
-		acts  []string
+		index   uint64
+		stamp   int64
+		actions []string
 	}
 }
 
@@ -294,42 +294,42 @@ func (Lease) Lost() <-chan struct{} { return nil }
 func (b *Bed) Actions() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]string(nil), b.mu.acts...)
+	return append([]string(nil), b.mu.actions...)
 }
 
-func (b *Bed) act(what, id string) error {
+func (b *Bed) recordAction(what, id string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.mu.acts = append(b.mu.acts, what+" "+id)
+	b.mu.actions = append(b.mu.actions, what+" "+id)
 	return b.MemberError
 }
 
-// AddNonvoter records the act.
-func (b *Bed) AddNonvoter(_ context.Context, id string) error { return b.act("add", id) }
+// AddNonvoter records the action.
+func (b *Bed) AddNonvoter(_ context.Context, id string) error { return b.recordAction("add", id) }
 
-// Promote records the act.
-func (b *Bed) Promote(_ context.Context, id string) error { return b.act("promote", id) }
+// Promote records the action.
+func (b *Bed) Promote(_ context.Context, id string) error { return b.recordAction("promote", id) }
 
-// Demote records the act.
-func (b *Bed) Demote(_ context.Context, id string, _ bool) error { return b.act("demote", id) }
+// Demote records the action.
+func (b *Bed) Demote(_ context.Context, id string, _ bool) error { return b.recordAction("demote", id) }
 
-// Replace records the act.
-func (b *Bed) Replace(_ context.Context, id string) error { return b.act("replace", id) }
+// Replace records the action.
+func (b *Bed) Replace(_ context.Context, id string) error { return b.recordAction("replace", id) }
 
-// Remove records the act.
-func (b *Bed) Remove(_ context.Context, id string, _ bool) error { return b.act("remove", id) }
+// Remove records the action.
+func (b *Bed) Remove(_ context.Context, id string, _ bool) error { return b.recordAction("remove", id) }
 
 // Outsiders gives none.
 func (b *Bed) Outsiders() []cluster.Outsider { return nil }
 
-// Transfer records the act.
-func (b *Bed) Transfer(context.Context) error { return b.act("transfer", "") }
+// Transfer records the action.
+func (b *Bed) Transfer(context.Context) error { return b.recordAction("transfer", "") }
 
-// TransferTo records the act.
-func (b *Bed) TransferTo(_ context.Context, id string) error { return b.act("transfer", id) }
+// TransferTo records the action.
+func (b *Bed) TransferTo(_ context.Context, id string) error { return b.recordAction("transfer", id) }
 
 // ChangeIsNoop always returns false, so no change is skipped as redundant.
 func (b *Bed) ChangeIsNoop(context.Context, string, string) (bool, error) { return false, nil }
 
-// TakeSnapshot records the act.
-func (b *Bed) TakeSnapshot() error { return b.act("snapshot", "") }
+// TakeSnapshot records the action.
+func (b *Bed) TakeSnapshot() error { return b.recordAction("snapshot", "") }

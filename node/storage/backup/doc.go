@@ -4,7 +4,7 @@
 // includes everything that was acknowledged before it began. It holds no members, votes, credentials or settings.
 //
 // A running backup keeps its unread entries from being deleted. Three limits protect the node from that: it runs
-// one backup at a time, aborts it after a timeout, and aborts it before the held entries would fill the log.
+// one backup at a time, aborts it after a timeout, and aborts it before the pinned entries would fill the log.
 //
 // Package archive has the format. Roles and the audit trail are left to node/api.
 package backup

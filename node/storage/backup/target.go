@@ -25,7 +25,7 @@ func CheckFinished(dir datadir.Dir) error {
 
 // Into calls fill on a locked data directory, which must be empty or hold an unfinished restore. The dead-letter
 // directory must be empty too. fill must make its files durable. After a crash at any point, the data directory is
-// empty, complete, or refused by CheckFinished.
+// empty, complete, or rejected by CheckFinished.
 func Into(dir datadir.Dir, deadLetterDir string, fill func() error) error {
 	leftovers, err := leftoversOf(dir)
 	if err != nil {
@@ -70,7 +70,7 @@ func leftoversOf(dir datadir.Dir) (names []string, err error) {
 	return names, nil
 }
 
-// checkVolume refuses a dead-letter volume that was in use. It may hold the only copies of dead letters that are
+// checkVolume rejects a dead-letter volume that was in use. It may hold the only copies of dead letters that are
 // newer than the backup, and the restored node would delete them or take them for its own.
 func checkVolume(fsys vfs.FS, path string) error {
 	if _, err := fsys.Stat(path); err == nil && !isEmpty(fsys, path) {

@@ -47,7 +47,7 @@ func OpenCache(log replica.Log, state replica.StateMachine) (*Cache, error) {
 // Last implements bucket.Replica.
 func (c *Cache) Last() (index, term uint64) { return c.last.Index, c.last.Term }
 
-// Restore implements bucket.Replica. Until the log has reached the state, OpenCache would refuse the pair.
+// Restore implements bucket.Replica. Until the log has reached the state, OpenCache would reject the pair.
 func (c *Cache) Restore(s bucket.Snapshot, state io.Reader) error {
 	if err := c.state.Restore(state); err != nil {
 		return err

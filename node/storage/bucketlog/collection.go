@@ -35,7 +35,7 @@ type Cluster interface {
 	Repair(index uint64)
 }
 
-// Collection decides when the holder writes packs and snapshots to the bucket. All exported fields are required.
+// Collection decides when the active node writes packs and snapshots to the bucket. All exported fields are required.
 type Collection struct {
 	Log     Log
 	Cluster Cluster

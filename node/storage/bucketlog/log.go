@@ -14,10 +14,10 @@ import (
 	"penstock/wal/bucket"
 )
 
-// stalledAfter is how long a write may take before the holder refuses new entries.
+// stalledAfter is how long a write may take before the active node rejects new entries.
 const stalledAfter = 2 * time.Second
 
-// Log is the holder's log. An entry is durable when it is in the bucket and in the local log. Reads use only the
+// Log is the active node's log. An entry is durable when it is in the bucket and in the local log. Reads use only the
 // local log. It implements replica.Log and cluster.Boundary.
 type Log struct {
 	replica.Log
@@ -57,7 +57,7 @@ func (l Log) StoreLogs(entries []*raft.Log) error {
 func (l Log) Durable() uint64 { return min(l.Log.Durable(), l.Writer.Durable().Index) }
 
 // WaitDurable implements replica.Log. It waits for as long as the bucket is away. Unlike a failed fsync, a failed
-// PUT is safe to repeat, so the process need not end.
+// PUT is safe to retry, so the process need not end.
 func (l Log) WaitDurable(index uint64, done <-chan struct{}) error {
 	if err := l.Log.WaitDurable(index, done); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (l Log) Unsynced() time.Duration { return max(l.Log.Unsynced(), l.Writer.Un
 // Confirm implements cluster.Boundary.
 func (l Log) Confirm(ctx context.Context) error { return l.Writer.Confirm(ctx) }
 
-// CheckLease implements cluster.Boundary. A lease ends within the tenure, so a successor may deliver at once.
+// CheckLease implements cluster.Boundary. An owner lease ends within the bucket lease, so a successor may deliver at once.
 func (l Log) CheckLease(length time.Duration) error {
 	if l.Writer.Tenure() < length {
 		return errAway
@@ -81,7 +81,7 @@ func (l Log) CheckLease(length time.Duration) error {
 
 var errAway = errors.New("writes to the bucket are failing or too slow")
 
-// CheckWrite implements cluster.Boundary. An idle holder notices an outage by its overdue beat.
+// CheckWrite implements cluster.Boundary. An idle active node notices an outage by its overdue beat.
 func (l Log) CheckWrite() error {
 	if l.Writer.Unsynced() > l.Flush+stalledAfter || l.Writer.Tenure() < stalledAfter {
 		return errAway

@@ -47,7 +47,7 @@ func (*memStore) List(context.Context, string, string) ([]bucket.Listed, string,
 	return nil, "", nil
 }
 
-func newHolder(t *testing.T, store bucket.Store) Log {
+func newActiveNode(t *testing.T, store bucket.Store) Log {
 	quiet := slog.New(slog.DiscardHandler)
 	files, err := wal.Open("/wal", wal.Config{FS: memfs.New(), SegmentBytes: wal.MinSegmentBytes, Logger: quiet})
 	require.NoError(t, err)
@@ -72,7 +72,7 @@ func TestTheLastEntryIsAcknowledgedOnlyWhenItIsInTheBucket(t *testing.T) {
 	for _, write := range []func(Log, *raft.Log) error{Log.StoreLog, overlapped} {
 		synctest.Test(t, func(t *testing.T) {
 			store := &memStore{}
-			l := newHolder(t, store)
+			l := newActiveNode(t, store)
 			require.NoError(t, write(l, &raft.Log{Index: 1, Term: 1}))
 			require.NoError(t, l.CheckLease(time.Second))
 
@@ -95,7 +95,7 @@ func TestTheLastEntryIsAcknowledgedOnlyWhenItIsInTheBucket(t *testing.T) {
 func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &memStore{}
-		l := newHolder(t, store)
+		l := newActiveNode(t, store)
 		require.NoError(t, l.CheckLease(l.Writer.Tenure()))
 		require.ErrorIs(t, l.CheckLease(l.Writer.Tenure()+1), errAway)
 
@@ -110,7 +110,7 @@ func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
 
 func TestAHolderWhoseWriterHasEndedAdmitsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newHolder(t, &memStore{})
+		l := newActiveNode(t, &memStore{})
 		l.Writer.Close()
 		require.ErrorIs(t, l.CheckWrite(), bucket.ErrClosed)
 		require.ErrorIs(t, l.CheckLease(time.Millisecond), bucket.ErrClosed)
@@ -120,7 +120,7 @@ func TestAHolderWhoseWriterHasEndedAdmitsNothing(t *testing.T) {
 func TestAStandbyGetsEachEntryOfABatchAsTheHolderStoredIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &memStore{}
-		l := newHolder(t, store)
+		l := newActiveNode(t, store)
 		batch := []*raft.Log{
 			{Index: 1, Term: 2, Type: raft.LogCommand, Data: []byte("event")},
 			{Index: 2, Term: 3, Type: raft.LogConfiguration, Data: []byte("members")},
@@ -128,7 +128,7 @@ func TestAStandbyGetsEachEntryOfABatchAsTheHolderStoredIt(t *testing.T) {
 		require.NoError(t, l.StoreLogs(batch))
 		require.EqualValues(t, 2, l.Durable())
 		require.NoError(t, l.Writer.Release(t.Context()))
-		standby := newHolder(t, store)
+		standby := newActiveNode(t, store)
 		for _, want := range batch {
 			var got raft.Log
 			require.NoError(t, standby.GetLog(want.Index, &got))

@@ -15,10 +15,10 @@ import (
 )
 
 // entryMethod asks a member for one applied log entry. The peer frame has the CRC, and a new format needs a new
-// name. The answer ends after first if the member's log begins above the index.
+// name. The response ends after first if the member's log begins above the index.
 //
 //	request  | index u64le |
-//	answer   | first index of the member's log u64le | raft type 1 | data |
+//	response  | first index of the member's log u64le | raft type 1 | data |
 const entryMethod = "job.entry"
 
 const (
@@ -46,7 +46,7 @@ type ClusterLog struct {
 
 	mu      waitlock.Mutex // held while the members are asked
 	askedAt time.Time
-	lowest  uint64 // first index of the members that answered then
+	lowest  uint64 // first index of the members that responded then
 }
 
 // NewClusterLog returns the log of the member self, and lets other members read own.
@@ -67,8 +67,8 @@ func (l *ClusterLog) FirstIndex() (uint64, error) {
 	if time.Since(l.askedAt) >= askEvery {
 		l.lowest = first
 		for _, m := range l.others() {
-			if answer, err := l.ask(m, 0); err == nil && binary.LittleEndian.Uint64(answer) > 0 {
-				l.lowest = min(l.lowest, binary.LittleEndian.Uint64(answer))
+			if response, err := l.ask(m, 0); err == nil && binary.LittleEndian.Uint64(response) > 0 {
+				l.lowest = min(l.lowest, binary.LittleEndian.Uint64(response))
 			}
 		}
 		l.askedAt = time.Now()
@@ -86,7 +86,7 @@ func (l *ClusterLog) others() []cluster.Member {
 	return slices.DeleteFunc(slices.Clone(l.members.Members()), func(m cluster.Member) bool { return m.ID == l.self })
 }
 
-// ErrNoResponse means that only a member that does not answer may have an entry.
+// ErrNoResponse means that only a member that does not respond may have an entry.
 var ErrNoResponse = errors.New("this node lacks the entry, and a member that may have it does not respond")
 
 // GetLog implements Log. It returns a GoneError only if no member has the entry.
@@ -98,21 +98,21 @@ func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
 	if err != nil {
 		return err
 	}
-	var unanswered error
+	var noResponse error
 	for _, m := range l.others() {
-		answer, err := l.ask(m, index)
+		response, err := l.ask(m, index)
 		switch {
 		case err != nil:
-			unanswered = fmt.Errorf("%w: %s: %w", ErrNoResponse, m.ID, err)
-		case len(answer) > 8:
-			*out = raft.Log{Index: index, Type: raft.LogType(answer[8]), Data: answer[9:]}
+			noResponse = fmt.Errorf("%w: %s: %w", ErrNoResponse, m.ID, err)
+		case len(response) > 8:
+			*out = raft.Log{Index: index, Type: raft.LogType(response[8]), Data: response[9:]}
 			return nil
 		default:
-			first = min(first, binary.LittleEndian.Uint64(answer))
+			first = min(first, binary.LittleEndian.Uint64(response))
 		}
 	}
-	if unanswered != nil {
-		return unanswered
+	if noResponse != nil {
+		return noResponse
 	}
 	return &GoneError{Index: index, First: first}
 }
@@ -123,14 +123,14 @@ func (l *ClusterLog) ask(m cluster.Member, index uint64) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 	defer cancel()
-	answer, err := l.members.Call(ctx, m.ID, entryMethod, binary.LittleEndian.AppendUint64(nil, index))
-	if err == nil && len(answer) < 8 {
-		err = fmt.Errorf("its response has %d bytes, want at least 8", len(answer))
+	response, err := l.members.Call(ctx, m.ID, entryMethod, binary.LittleEndian.AppendUint64(nil, index))
+	if err == nil && len(response) < 8 {
+		err = fmt.Errorf("its response has %d bytes, want at least 8", len(response))
 	}
-	return answer, err
+	return response, err
 }
 
-// Serve answers the request of another member.
+// Serve responds to the request of another member.
 func (l *ClusterLog) Serve(_ context.Context, _ string, body []byte) ([]byte, error) {
 	if len(body) != 8 {
 		return nil, fmt.Errorf("the request has %d bytes, want 8", len(body))
@@ -140,13 +140,13 @@ func (l *ClusterLog) Serve(_ context.Context, _ string, body []byte) ([]byte, er
 		return nil, fmt.Errorf("entry %d is not applied yet", index)
 	}
 	first, err := l.own.FirstIndex()
-	answer := binary.LittleEndian.AppendUint64(nil, first)
+	response := binary.LittleEndian.AppendUint64(nil, first)
 	if err != nil || index < max(first, 1) {
-		return answer, err
+		return response, err
 	}
 	var entry raft.Log
 	if err := l.own.GetLog(index, &entry); err != nil {
 		return nil, err
 	}
-	return append(append(answer, byte(entry.Type)), entry.Data...), nil
+	return append(append(response, byte(entry.Type)), entry.Data...), nil
 }

@@ -44,7 +44,7 @@ type Request struct {
 	Index        uint64
 	Stamp        int64
 	FirstOrdinal uint32
-	// Rejected: the whole request was refused at apply and none of its events exists.
+	// Rejected: the whole request was rejected at apply and none of its events exists.
 	Rejected bool
 	*event.Request
 

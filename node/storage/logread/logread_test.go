@@ -46,9 +46,9 @@ func TestScanShowsOnlyAcceptedEvents(t *testing.T) {
 
 	// One entry with four requests: two events, one of another channel, one refused whole, one with a repeated id.
 	index, results := b.Commit(b.Request("orders", "a", "b"), b.Request("other", "x"), stale, b.Request("orders", "c", "a", "d"))
-	refused, err := command.DecodeRequestResult(results[2])
+	rejected, err := command.DecodeRequestResult(results[2])
 	require.NoError(t, err)
-	require.Equal(t, command.StaleSpec, refused.Status)
+	require.Equal(t, command.StaleSpec, rejected.Status)
 	last := b.Send("orders", "b", "e").Index // b again
 
 	r := New(b.Log, b.Machine, cacheBytes)

@@ -28,7 +28,7 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 	for k.budget > 0 && k.Cluster.IsLeader() {
 		list := k.Machine.NeededBelow(k.pass, carryList)
 		if len(list) == 0 {
-			if k.lapEnd > 0 {
+			if k.passEnd > 0 {
 				return k.endStep(ctx)
 			}
 			k.Logger.Info("finished carrying old events", "to", k.pass, "floor", k.Machine.Floor())

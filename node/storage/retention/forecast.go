@@ -26,7 +26,7 @@ type Usage struct {
 	PerSecond float64
 }
 
-// Ratio returns the used share of the limit.
+// Ratio returns the used fraction of the limit.
 func (u Usage) Ratio() float64 { return float64(u.Bytes) / float64(max(u.Limit, 1)) }
 
 // SecondsLeft returns how long an outage may last from now on. It reports false if no events arrive.
@@ -113,7 +113,7 @@ func (f *Forecast) sample(written int64) sample {
 // perSecond returns the rate of a counter that has grown by n since the sample.
 func (s sample) perSecond(n float64) float64 { return n / max(time.Since(s.at).Seconds(), 1) }
 
-// Log returns the part of the log that undelivered events and dead letters hold, and the share that a lone channel
+// Log returns the part of the log that undelivered events and dead letters hold, and the quota that a lone channel
 // gets. The growth assumes that nothing can be carried, which is the worst case.
 func (f *Forecast) Log() Usage {
 	s := f.log.Stats()
@@ -124,7 +124,7 @@ func (f *Forecast) Log() Usage {
 	return u
 }
 
-// capacity returns the size at which the log refuses events, by its limit or by the free space.
+// capacity returns the size at which the log rejects events, by its limit or by the free space.
 func capacity(s wal.Stats) uint64 {
 	if s.FreeBytes < 0 {
 		return uint64(s.MaxBytes)
@@ -157,31 +157,31 @@ func (f *Forecast) Backlogs(c fsm.ChannelInfo) map[string]Usage {
 var (
 	backlogDesc = prometheus.NewDesc("penstock_retention_backlog_ratio",
 		"Used fraction of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
-	heldDesc = prometheus.NewDesc("penstock_retention_pinned_ratio",
+	pinnedDesc = prometheus.NewDesc("penstock_retention_pinned_ratio",
 		"Log pinned by undelivered events and dead letters, as a part of what one channel may hold. At 1, its new events are rejected.", nil, nil)
-	shareDesc = prometheus.NewDesc("penstock_quota_used_ratio",
+	quotaDesc = prometheus.NewDesc("penstock_quota_used_ratio",
 		"Part of a shared resource that the channel holds: log, carried_ranges, dead_letters or retries. Absent at 0.", []string{"resource", "channel"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (f *Forecast) Describe(ch chan<- *prometheus.Desc) {
 	ch <- backlogDesc
-	ch <- heldDesc
-	ch <- shareDesc
+	ch <- pinnedDesc
+	ch <- quotaDesc
 }
 
 // Collect implements prometheus.Collector.
 func (f *Forecast) Collect(ch chan<- prometheus.Metric) {
-	ch <- prometheus.MustNewConstMetric(heldDesc, prometheus.GaugeValue, f.Log().Ratio())
+	ch <- prometheus.MustNewConstMetric(pinnedDesc, prometheus.GaugeValue, f.Log().Ratio())
 	logBytes := f.log.Stats().MaxBytes
 	for _, e := range f.machine.Emitters() {
 		u := Usage{Bytes: e.UnresolvedBytes, Limit: e.Retention.BacklogLimit(logBytes)}
 		ch <- prometheus.MustNewConstMetric(backlogDesc, prometheus.GaugeValue, u.Ratio(), e.Channel, e.Emitter)
 	}
-	f.collectShares(ch)
+	f.collectQuotas(ch)
 }
 
-func (f *Forecast) collectShares(ch chan<- prometheus.Metric) {
+func (f *Forecast) collectQuotas(ch chan<- prometheus.Metric) {
 	stats := f.log.Stats()
 	each, all := f.machine.Holdings()
 	for _, h := range each {
@@ -190,7 +190,7 @@ func (f *Forecast) collectShares(ch chan<- prometheus.Metric) {
 			"dead_letters": LetterUse(h.Rows, all.Rows, f.maxOpen), "retries": RetryUse(h.Rows, all.Rows, f.maxOpen),
 		} {
 			if u.Own > 0 {
-				ch <- prometheus.MustNewConstMetric(shareDesc, prometheus.GaugeValue, float64(u.Own)/float64(max(u.Limit, 1)), resource, h.Channel)
+				ch <- prometheus.MustNewConstMetric(quotaDesc, prometheus.GaugeValue, float64(u.Own)/float64(max(u.Limit, 1)), resource, h.Channel)
 			}
 		}
 	}

@@ -36,18 +36,18 @@ func WaivesBacklogLimit(c *spec.Channel, s wal.Stats) bool {
 	return byDefault && !c.GivesUpBacklog() && uint64(s.RetainedBytes) < capacity(s)/4*3
 }
 
-// dropOldest discards the oldest dead letters of one channel that is about to reach a share, the largest holder first.
+// dropOldest discards the oldest dead letters of one channel that is about to reach a quota, the largest channel first.
 func (k *LogKeeper) dropOldest(ctx context.Context, stats wal.Stats) error {
 	if k.Drop == nil {
 		return nil
 	}
 	each, all := k.Machine.Holdings()
-	losers := k.overShare(each, all, stats)
+	losers := k.overQuota(each, all, stats)
 	k.losers.Store(&losers)
 	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
 	defer cancel()
 	err := k.dropFirst(ctx, "the log is full", losers)
-	tooMany := nearShare(each, func(h fsm.Holding) fairshare.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })
+	tooMany := nearQuota(each, func(h fsm.Holding) fairshare.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })
 	return errors.Join(err, k.dropFirst(ctx, "dead_letter.max_open reached", tooMany))
 }
 
@@ -66,27 +66,27 @@ func (k *LogKeeper) dropFirst(ctx context.Context, cause string, losers []fsm.Ho
 	return nil
 }
 
-// overShare returns the channels that must give up some of the log.
-func (k *LogKeeper) overShare(each []fsm.Holding, all fsm.Holding, s wal.Stats) []fsm.Holding {
+// overQuota returns the channels that must give up some of the log.
+func (k *LogKeeper) overQuota(each []fsm.Holding, all fsm.Holding, s wal.Stats) []fsm.Holding {
 	pinned := k.Log.SizeFrom(k.Machine.Floor())
 	if pinned < (int64(capacity(s))-reserve(s))/3*2 || k.target(s, true) > 0 { // carrying frees the space and loses nothing
 		return nil
 	}
-	if losers := nearShare(each, func(h fsm.Holding) fairshare.Use { return rangeUse(h, all) }); len(losers) > 0 {
+	if losers := nearQuota(each, func(h fsm.Holding) fairshare.Use { return rangeUse(h, all) }); len(losers) > 0 {
 		return losers
 	}
-	return nearShare(each, func(h fsm.Holding) fairshare.Use {
+	return nearQuota(each, func(h fsm.Holding) fairshare.Use {
 		u := logUse(h, all, pinned, s)
-		if s.LowWater { // there is no room for a lap, so the backlog must shrink until carrying is worthwhile
+		if s.LowWater { // there is no space for a pass, so the backlog must shrink until carrying is worthwhile
 			u.Reserve = u.Limit / 2
 		}
 		return u
 	})
 }
 
-// nearShare returns the holders that could not grow by a twelfth, the largest first. Dropping begins that early so that
-// their events need not be refused.
-func nearShare(each []fsm.Holding, use func(fsm.Holding) fairshare.Use) []fsm.Holding {
+// nearQuota returns the channels that could not grow by a twelfth, the largest first. Dropping begins that early so that
+// their events need not be rejected.
+func nearQuota(each []fsm.Holding, use func(fsm.Holding) fairshare.Use) []fsm.Holding {
 	near := slices.DeleteFunc(slices.Clone(each), func(h fsm.Holding) bool {
 		u := use(h)
 		return u.Own == 0 || u.Fits(u.Own/12)

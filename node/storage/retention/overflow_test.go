@@ -48,14 +48,14 @@ func wantingOnePercent(b *testbed.Bed, request int) fsm.ChannelInfo {
 }
 
 func TestADeadDestinationHoldsOnlyTheEventsThatItWants(t *testing.T) {
-	for request, held := range map[int]uint64{1: 20, 500: 20 + 2*4} { // a request also needs its two ends
+	for request, retainsSegment := range map[int]uint64{1: 20, 500: 20 + 2*4} { // a request also needs its two ends
 		b := testbed.New(t)
 		wantingOnePercent(b, request)
 		last := b.Applied()
 		k, _, _ := keeperOn(b)
 		require.NoError(t, k.Round(t.Context()))
 		require.Greater(t, b.Machine.Floor(), last)
-		require.Equal(t, held, b.Machine.CarriedTotal().Events)
+		require.Equal(t, retainsSegment, b.Machine.CarriedTotal().Events)
 	}
 }
 

@@ -12,23 +12,23 @@ import (
 
 // The log is deleted only from its oldest end. Behind a large backlog, the delivered events of other channels would
 // therefore fill it. So the leader carries the whole backlog past them, although that is not worth its cost otherwise.
-// This is a lap. It goes in steps, because each step needs free space until its old segments are deleted.
+// This is called a pass. It goes in steps, because each step needs free space until its old segments are deleted.
 
 // stepPause lets the followers delete the old segments of one step before the next.
 const stepPause = tightEvery * 3 / 2
 
-// lapFrom returns the pinned bytes at which a lap begins: 13/16 of the log, or down to 11/16 if it has few segments.
-func lapFrom(s wal.Stats) int64 {
+// passFrom returns the pinned bytes at which a pass begins: 13/16 of the log, or down to 11/16 if it has few segments.
+func passFrom(s wal.Stats) int64 {
 	limit := int64(capacity(s))
 	return limit - max(limit/16*3, reserve(s)/8*5)
 }
 
-// lapMayFree reports whether another lap could free anything. The last one left only the backlog, and what was written
-// since it began. Growth alone is not enough to ask for, because the last room refuses a channel that has written an
+// passMayFree reports whether another pass could free anything. The last one left only the backlog, and what was written
+// since it began. Growth alone is not enough to ask for, because the last free space rejects a channel that has written an
 // eighth of what is free, and then the log no longer grows.
-func (k *LogKeeper) lapMayFree(s wal.Stats, floor uint64) bool {
+func (k *LogKeeper) passMayFree(s wal.Stats, floor uint64) bool {
 	limit, written := int64(capacity(s)), int64(0)
-	if k.Log.SizeFrom(k.lapDone+1) >= limit/64 {
+	if k.Log.SizeFrom(k.passDone+1) >= limit/64 {
 		return true
 	}
 	for _, c := range k.Machine.Channels() {
@@ -37,40 +37,40 @@ func (k *LogKeeper) lapMayFree(s wal.Stats, floor uint64) bool {
 	return written > max(limit-s.RetainedBytes, 0)/16
 }
 
-// lapStep returns the floor that the next step of a lap aims for, or 0 if none is due.
-func (k *LogKeeper) lapStep(s wal.Stats) uint64 {
+// passStep returns the floor that the next step of a pass aims for, or 0 if none is due.
+func (k *LogKeeper) passStep(s wal.Stats) uint64 {
 	floor, limit := k.Machine.Floor(), int64(capacity(s))
 	pinned := k.Log.SizeFrom(floor)
-	if k.lapEnd > 0 && (floor > k.lapEnd || pinned < limit-reserve(s)) {
+	if k.passEnd > 0 && (floor > k.passEnd || pinned < limit-reserve(s)) {
 		k.Logger.Info("finished carrying the backlog", "pinned", pinned)
-		k.lapEnd = 0
-		k.lapDone = s.Last
+		k.passEnd = 0
+		k.passDone = s.Last
 	}
 	if s.LowWater || time.Since(k.steppedAt) < stepPause || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
 		return 0
 	}
-	if k.lapEnd == 0 {
-		if limit == 0 || pinned < lapFrom(s) || !k.lapMayFree(s, floor) {
+	if k.passEnd == 0 {
+		if limit == 0 || pinned < passFrom(s) || !k.passMayFree(s, floor) {
 			return 0
 		}
-		k.lapEnd = s.Last
+		k.passEnd = s.Last
 		k.Logger.Warn("a backlog pins most of the log; carrying all of it to free the space behind it", "pinned", pinned, "limit", limit)
 	}
-	// The steps under way leave half of the room to producers. They may always take two segments, or a full log would
+	// The steps under way leave half of the space to producers. They may always take two segments, or a full log would
 	// stay full.
-	room := max((limit/16*15-pinned)/2, 2*k.SegmentBytes) - k.underWay(s, floor)
-	if room <= 0 {
+	space := max((limit/16*15-pinned)/2, 2*k.SegmentBytes) - k.underWay(s, floor)
+	if space <= 0 {
 		return 0
 	}
-	room = min(room, budgetMost)
+	space = min(space, budgetMost)
 	k.budget = 2 * budgetMost // a step may end a little beyond its aim
-	entries := sort.Search(int(k.lapEnd-floor), func(n int) bool { return k.span(floor, floor+uint64(n)+1) >= room })
+	entries := sort.Search(int(k.passEnd-floor), func(n int) bool { return k.span(floor, floor+uint64(n)+1) >= space })
 	return floor + uint64(entries) + 1
 }
 
 // underWay returns the bytes below the floor that will be deleted without a further step.
 func (k *LogKeeper) underWay(s wal.Stats, floor uint64) int64 {
-	if !k.held(s) { // no snapshot is due, so the rest stays
+	if !k.retainsSegment(s) { // no snapshot is due, so the rest stays
 		floor = min(floor, k.released(s))
 	}
 	return s.RetainedBytes - k.Log.SizeFrom(max(floor, 1)-1) // the log keeps the entry before it

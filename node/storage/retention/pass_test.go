@@ -54,7 +54,7 @@ func TestALapFollowsWhileDeliveredEventsFillTheLastRoom(t *testing.T) {
 	}
 	require.ErrorContains(t, l.offer("honest"), "writes faster")
 	s := l.log.Stats()
-	l.lapDone = s.Last
-	require.NotZero(t, l.lapStep(s))
-	require.False(t, l.lapMayFree(s, s.Last+1), "after a pass without requests, another would free nothing")
+	l.passDone = s.Last
+	require.NotZero(t, l.passStep(s))
+	require.False(t, l.passMayFree(s, s.Last+1), "after a pass without requests, another would free nothing")
 }

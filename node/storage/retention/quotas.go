@@ -9,7 +9,7 @@ import (
 	"penstock/wal"
 )
 
-// reserveSegments is the room that a lap needs, however small the log is. Space is freed only in whole segments, two
+// reserveSegments is the space that a pass needs, however small the log is. Space is freed only in whole segments, two
 // snapshots later, and other channels write meanwhile.
 const reserveSegments = 32
 
@@ -22,7 +22,7 @@ func reserve(s wal.Stats) int64 {
 // logUse is a channel's use of the log by the events that it still needs.
 //
 // The state knows only uncompressed sizes, without the log's padding. The size on disk corrects them: the events cannot
-// take more, and whatever else is there takes room as well, except for a sixteenth that is about to be freed.
+// take more, and whatever else is there takes space as well, except for a sixteenth that is about to be freed.
 func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
 	used := max(min(all.Needed, onDisk), onDisk-limit/16)
@@ -30,14 +30,14 @@ func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) fairshare.Use {
 }
 
 // pinnedUse stops a channel whose needed events are far larger than its mean, so that logUse misses them. It applies only
-// from where a lap begins, because a lap reveals their true size. Pinned lacks the log's padding, which may double it.
+// from where a pass begins, because a pass reveals their true size. Pinned lacks the log's padding, which may double it.
 func pinnedUse(own, all fsm.Holding, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
-	return fairshare.Use{Limit: limit, Reserve: limit - lapFrom(s), Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
+	return fairshare.Use{Limit: limit, Reserve: limit - passFrom(s), Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
 }
 
-// lastRoomUse is a channel's use of the log by all its requests. It matters while they arrive faster than the log is freed.
-func lastRoomUse(written, othersInFlight int64, s wal.Stats) fairshare.Use {
+// lastSpaceUse is a channel's use of the log by all its requests. It matters while they arrive faster than the log is freed.
+func lastSpaceUse(written, othersInFlight int64, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
 	return fairshare.Use{Limit: limit, Reserve: limit / 16, Used: s.RetainedBytes + othersInFlight, Own: written}
 }
@@ -51,7 +51,7 @@ func LetterUse(own, all fsm.Rows, maxOpen int64) fairshare.Use {
 	return fairshare.Use{Limit: maxOpen, Used: all.Letters, Own: own.Letters}
 }
 
-// RetryUse is a channel's use of the rows for failed attempts. They have room of their own, half of dead_letter.max_open,
+// RetryUse is a channel's use of the rows for failed attempts. They have a limit of their own, half of dead_letter.max_open,
 // because they could otherwise keep their own batches from becoming dead letters.
 func RetryUse(own, all fsm.Rows, maxOpen int64) fairshare.Use {
 	return fairshare.Use{Limit: maxOpen / 2, Used: all.Retries, Own: own.Retries}
@@ -87,7 +87,7 @@ func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 		return fmt.Errorf("channel %s has reached its quota of the log, about %d of %d bytes; %s, or raise wal.max_bytes", ch.Name, needed.Own, limit, remedy)
 	case !pinnedUse(own, all, s).Fits(0):
 		return fmt.Errorf("channel %s has reached its quota of the log, because its oldest undelivered event keeps it from being freed; %s, or raise wal.max_bytes", ch.Name, remedy)
-	case !lastRoomUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes):
+	case !lastSpaceUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes):
 		return fmt.Errorf("channel %s has reached its quota of the log, because it writes faster than the log is freed; retry later, or raise wal.max_bytes", ch.Name)
 	}
 	return nil

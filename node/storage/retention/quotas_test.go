@@ -133,9 +133,9 @@ func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 	const n = 1 << 16
 	b := testbed.New(t)
 	evil, honest := b.Put(channel("evil", 1, 1)), b.Put(channel("honest", 1, 1))
-	request, roomy := b.Request("evil", make([]string, n)...), wal.Stats{MaxBytes: 1 << 40, FreeBytes: -1}
+	request, spacious := b.Request("evil", make([]string, n)...), wal.Stats{MaxBytes: 1 << 40, FreeBytes: -1}
 	for first := uint64(1); first <= fsm.MaxCarriedSpans/16*15; first += n {
-		require.NoError(t, CheckQuota(b.Machine, roomy, evil, Demand{}))
+		require.NoError(t, CheckQuota(b.Machine, spacious, evil, Demand{}))
 		index, _ := b.Commit(request)
 		carry := command.Carry{ChannelIndex: evil.Index, First: first, Body: request.Body}
 		for i := range uint32(n) {
@@ -143,8 +143,8 @@ func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 		}
 		b.Commit(carry)
 	}
-	require.ErrorContains(t, CheckQuota(b.Machine, roomy, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
-	require.NoError(t, CheckQuota(b.Machine, roomy, honest, Demand{}))
+	require.ErrorContains(t, CheckQuota(b.Machine, spacious, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
+	require.NoError(t, CheckQuota(b.Machine, spacious, honest, Demand{}))
 }
 
 func TestDropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {

@@ -5,18 +5,18 @@
 // Space is short when the log exceeds 3/4 of wal.max_bytes, or the disk is below the low-water mark. In a log of few
 // segments, a backlog makes it short earlier. Then:
 //
-//  1. Events held only by retention.keep are deleted, oldest first.
+//  1. Events kept only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
-//  3. A channel whose backlog has its share of the log is refused (quotas.go). With overflow: drop_oldest it loses its
-//     oldest dead letters instead.
+//  3. A channel whose backlog has reached its quota of the log rejects events (quotas.go). With overflow: drop_oldest it
+//     loses its oldest dead letters instead.
 //  4. A backlog that pins most of the log is carried as a whole (pass.go).
 //  5. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
 // Raft retains its latest entries, and the log retains everything since the older of two snapshots. A few
 // large entries could thus keep an idle log full forever, so the package appends no-ops to push them out.
 //
-// Only the leader carries, at up to a tenth of the ingest rate plus a small allowance, or faster in a lap. The package has no
-// durable state. The state machine validates its commands, and the floor protects all needed events.
+// Only the leader carries, at up to a tenth of the ingest rate plus a small allowance, or faster in a pass. The package
+// has no durable state. The state machine validates its commands, and the floor protects all needed events.
 package retention
 
 import (
@@ -68,13 +68,13 @@ type LogKeeper struct {
 	// Drop discards dead letters, with an audit record. It is nil unless overflow is drop_oldest.
 	Drop func(ctx context.Context, cause string, letters []fsm.DeadLetter) error
 
-	losers atomic.Pointer[[]fsm.Holding] // the last result of overShare
+	losers atomic.Pointer[[]fsm.Holding] // the last result of overQuota
 
 	// Owned by Run.
 	pass         uint64    // the floor that the current pass aims for; 0 if idle
-	lapEnd       uint64    // the last entry that the current lap carries; 0 if idle
-	steppedAt    time.Time // the end of the last step of a lap
-	lapDone      uint64    // the last entry at the end of the previous lap
+	passEnd      uint64    // the last entry that the current pass carries; 0 if idle
+	steppedAt    time.Time // the end of the last step of a pass
+	passDone     uint64    // the last entry at the end of the previous pass
 	accepted     uint64    // total bytes accepted as of the last round
 	budget       int64     // bytes that may be carried now
 	yieldedAt    time.Time
@@ -184,7 +184,7 @@ func (k *LogKeeper) short(s wal.Stats) bool {
 func (k *LogKeeper) hurried(s wal.Stats) bool { return tight(s) || k.inReserve(s, s.MaxBytes/16) }
 
 // inReserve reports whether a log with a large backlog reaches that deep into its reserve. With few segments, this
-// refuses the backlog and begins a lap well below 3/4 of the log, so the freeing must begin there too.
+// rejects the backlog and begins a pass well below 3/4 of the log, so the freeing must begin there too.
 func (k *LogKeeper) inReserve(s wal.Stats, depth int64) bool {
 	limit := s.MaxBytes
 	if limit == 0 || s.RetainedBytes < limit-reserve(s)+depth {
@@ -197,12 +197,12 @@ func (k *LogKeeper) inReserve(s wal.Stats, depth int64) bool {
 // free deletes and carries what it can.
 func (k *LogKeeper) free(ctx context.Context, stats wal.Stats, short bool) error {
 	if short {
-		if err := k.makeRoom(ctx, stats); err != nil {
+		if err := k.freeSpace(ctx, stats); err != nil {
 			return err
 		}
 	}
 	if !k.Cluster.IsLeader() {
-		k.pass, k.lapEnd = 0, 0
+		k.pass, k.passEnd = 0, 0
 		return nil
 	}
 	if k.pass == 0 {
@@ -215,12 +215,12 @@ func (k *LogKeeper) free(ctx context.Context, stats wal.Stats, short bool) error
 
 // nextPass returns the floor that the next pass aims for, or 0.
 func (k *LogKeeper) nextPass(stats wal.Stats, short bool) uint64 {
-	if k.lapEnd > 0 {
-		return k.lapStep(stats)
+	if k.passEnd > 0 {
+		return k.passStep(stats)
 	}
 	to := k.target(stats, short)
 	if to == 0 {
-		return k.lapStep(stats)
+		return k.passStep(stats)
 	}
 	k.Logger.Info("carrying old events forward to free log space", "floor", k.Machine.Floor(), "to", to)
 	return to
@@ -243,8 +243,8 @@ func (k *LogKeeper) earn(short bool) {
 	k.budget = min(k.budget+extra, budgetMost)
 }
 
-// makeRoom overrides retention.keep and takes snapshots, which would not be due without new events.
-func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
+// freeSpace overrides retention.keep and takes snapshots, which would not be due without new events.
+func (k *LogKeeper) freeSpace(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
 	if to := min(middle(stats), floor); to > horizon && (k.hurried(stats) || time.Since(k.yieldedAt) >= yieldEvery) {
 		if _, err := k.propose(ctx, command.Yield{Index: to}); err != nil {
@@ -263,7 +263,7 @@ func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	if k.hurried(stats) && !stats.LowWater {
 		pause = min(pause, 10*k.snapshotTook)
 	}
-	if !k.held(stats) || time.Since(k.snapshotAt) < pause {
+	if !k.retainsSegment(stats) || time.Since(k.snapshotAt) < pause {
 		return nil
 	}
 	k.snapshotAt = time.Now()
@@ -272,7 +272,7 @@ func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	if err != nil {
 		return err
 	}
-	if stats = k.Log.Stats(); stats.Segments < 2 || !nearlyFull(stats) || !k.held(stats) {
+	if stats = k.Log.Stats(); stats.Segments < 2 || !nearlyFull(stats) || !k.retainsSegment(stats) {
 		return nil
 	}
 	return k.push(ctx, stats)
@@ -286,8 +286,8 @@ func nearlyFull(s wal.Stats) bool {
 	return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*15
 }
 
-// held reports whether Raft and the snapshots alone retain at least one segment.
-func (k *LogKeeper) held(s wal.Stats) bool {
+// retainsSegment reports whether Raft and the snapshots alone retain at least one segment.
+func (k *LogKeeper) retainsSegment(s wal.Stats) bool {
 	return k.span(k.released(s), k.wanted()) >= k.SegmentBytes
 }
 
@@ -321,7 +321,7 @@ func (k *LogKeeper) span(from, to uint64) int64 {
 // target returns the floor that carrying could reach, or 0 if it is not worthwhile.
 func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon())) // a yield is permanent
-	if short {                                                                     // makeRoom overrides keep and the snapshots, but only up to the floor
+	if short {                                                                     // freeSpace overrides keep and the snapshots, but only up to the floor
 		limit = max(limit, middle(stats))
 	}
 	floor := k.Machine.Floor()

@@ -1,7 +1,7 @@
 // Package export sends a node's spans to a collector, as the OTEL_* variables of the process say
 // (docs/operate/traces.md). It is the only package that uses OpenTelemetry's SDK.
 //
-// A collector can cost nothing but spans. They wait in a bounded queue, no caller ever waits for room in it, and Close
+// A collector can cost nothing but spans. They wait in a bounded queue, no caller ever waits for space in it, and Close
 // gives up after a second. A mistake in the variables turns the export off, but does not stop the node.
 package export
 

@@ -184,15 +184,15 @@ func TestTheLogHasOneLineWhenSpansGetLostAndOneWhenThatEnds(t *testing.T) {
 		"faster than the collector": func(context.Context) error { time.Sleep(3 * time.Second); return nil },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			mended := time.Now().Add(5 * time.Minute)
+			fixed := time.Now().Add(5 * time.Minute)
 			e, spans, log := startWith(func(ctx context.Context) error {
-				if time.Now().Before(mended) {
+				if time.Now().Before(fixed) {
 					return collector(ctx)
 				}
 				return nil
 			})
 			for range 40 {
-				makeSpans(e, map[bool]int{true: 1600, false: 10}[time.Now().Before(mended)])
+				makeSpans(e, map[bool]int{true: 1600, false: 10}[time.Now().Before(fixed)])
 				time.Sleep(10 * time.Second)
 			}
 			e.Close()

@@ -77,7 +77,7 @@ func (s *sender) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) erro
 	defer context.AfterFunc(s.life, cancel)()
 	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
 		s.spans.failed.Add(float64(len(spans)))
-		s.noteLoss(fmt.Errorf("%.300s", err)) // it may quote a long answer
+		s.noteLoss(fmt.Errorf("%.300s", err)) // it may quote a long response
 		return nil
 	}
 	s.spans.exported.Add(float64(len(spans)))

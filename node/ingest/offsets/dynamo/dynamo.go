@@ -16,7 +16,7 @@ import (
 	"penstock/node/ingest/offsets"
 )
 
-// requestTimeout includes the SDK's retries. They are safe, because the fence refuses a repeated write.
+// requestTimeout includes the SDK's retries. They are safe, because the fence rejects a duplicate write.
 const requestTimeout = 10 * time.Second
 
 // fence needs no Raft term, because all leaders of one cluster have the same value at the same index.
@@ -64,10 +64,10 @@ func (t *Table) Put(ctx context.Context, item offsets.Item) (offsets.Item, error
 	if err == nil {
 		return item, nil
 	}
-	if _, refused := errors.AsType[*types.ConditionalCheckFailedException](err); !refused {
+	if _, rejected := errors.AsType[*types.ConditionalCheckFailedException](err); !rejected {
 		return offsets.Item{}, fmt.Errorf("write to table %s: %w", t.cfg.Table, err)
 	}
-	// Not every compatible server can return the stored item with its refusal.
+	// Not every compatible server can return the stored item with its rejection.
 	return t.get(ctx, item.Key)
 }
 
