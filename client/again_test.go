@@ -45,7 +45,7 @@ func TestAChangeThatMayBeMadeAgainIsMadeAtTheNextNode(t *testing.T) {
 	}
 }
 
-func TestAnUnknownOutcomeStaysUnknownWhateverALaterNodeRefuses(t *testing.T) {
+func TestAnUnknownOutcomeStaysUnknownWhateverALaterNodeRejects(t *testing.T) {
 	lost := serve(t, cut)
 	electing := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 503, "no-leader", "electing") })
 	rejects := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 409, "conflict", "no") })

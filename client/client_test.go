@@ -147,7 +147,7 @@ func TestWriteMovesOnOnlyWhenCertainlyNotCommitted(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreFinalAndTyped(t *testing.T) {
+func TestRejectionsAreFinalAndTyped(t *testing.T) {
 	n := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(400)

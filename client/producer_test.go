@@ -19,7 +19,7 @@ import (
 
 // The suite in test/clients has the rules that all languages share.
 
-// producerOf returns a producer for a node in memory. answer may commit the request by calling commit.
+// producerOf returns a producer for a node in memory. respond may commit the request by calling commit.
 func producerOf(t *testing.T, o ProducerOptions, response func(ids []string, commit func())) *Producer {
 	c, err := New(Config{Addresses: []string{"n1:7070"}, Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
 		var result apitype.SendResult
@@ -79,7 +79,7 @@ func TestManyGoroutinesGetTrueOutcomesWhileTheProducerCloses(t *testing.T) {
 	})
 }
 
-func TestSmallEventsDoNotOvertakeALargeOneThatWaitsForRoom(t *testing.T) {
+func TestSmallEventsDoNotOvertakeALargeOneThatWaitsForCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		order := make(chan string, 3)
 		p := producerOf(t, ProducerOptions{MaxBytes: 1000}, func(ids []string, commit func()) {
@@ -110,7 +110,7 @@ func TestRawDataIsSentAsItIsAndCannotBreakTheRequest(t *testing.T) {
 	errorContains(t, err, `"id": not valid UTF-8`)
 }
 
-func TestATokenWithALineBreakIsRefusedAtOnce(t *testing.T) {
+func TestATokenWithALineBreakIsRejectedAtOnce(t *testing.T) {
 	_, err := New(Config{Addresses: []string{"n1:7070"}, Token: "secret\n"})
 	errorContains(t, err, "line break")
 }

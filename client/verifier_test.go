@@ -15,7 +15,7 @@ import (
 )
 
 // The suite in test/clients tests Verify with the requests of a real emitter.
-func TestTheHandlersAnswerTellsPenstockWhetherToTryAgain(t *testing.T) {
+func TestTheHandlersResponseTellsPenstockWhetherToTryAgain(t *testing.T) {
 	v, err := NewVerifier(VerifierConfig{Secrets: []string{"whsec_c2VjcmV0"}, MaxBytes: 100})
 	noError(t, err)
 	for _, test := range []struct {

@@ -13,7 +13,7 @@ import (
 	"penstock/node/access"
 )
 
-func TestTheLeaderRefusesACommandBeyondTheGrant(t *testing.T) {
+func TestTheLeaderRejectsACommandBeyondTheGrant(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		hash, err := access.Hash(access.NewToken())
 		require.NoError(t, err)

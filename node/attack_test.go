@@ -32,7 +32,7 @@ func TestAnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing.T) {
 	require.Regexp(t, `(?m)^RestartPreventExitStatus=.*\b13\b`, string(unit))
 }
 
-func TestProfilesAreOffByDefaultAndRefuseWebPages(t *testing.T) {
+func TestProfilesAreOffByDefaultAndRejectWebPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		require.Empty(t, config.Default().Node.Debug)
 		cfg := single(t)

@@ -232,7 +232,7 @@ func TestRestoredLogHoldsOnlyTheNewConfiguration(t *testing.T) {
 	})
 }
 
-func TestFailedRestoreBlocksTheNodeUntilItIsRepeated(t *testing.T) {
+func TestFailedRestoreBlocksTheNodeUntilItIsRetried(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		cfg, data := single(t), backupFixture(t)

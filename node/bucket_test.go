@@ -25,8 +25,8 @@ func inBucketOf(t *testing.T, server *testbucket.Server) config.Config {
 	return c
 }
 
-// The holder's time is two days behind this machine's, so the standby's wall clock is that far ahead of the cluster.
-func TestAStandbyContinuesTheHoldersTime(t *testing.T) {
+// The active node's time is two days behind this machine's, so the standby's wall clock is that far ahead of the cluster.
+func TestAStandbyContinuesTheActiveNodesTime(t *testing.T) {
 	systems.Only(t)
 	const behind = 48 * time.Hour
 	server := testbucket.InMemory(t)

@@ -15,7 +15,7 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-func TestAClientThatClosesItsSendingSideGetsItsAnswer(t *testing.T) {
+func TestAClientThatClosesItsSendingSideGetsItsResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := start(t, single(t))
 		r.putChannel("orders")

@@ -189,7 +189,7 @@ func TestTheConsoleCanBeSwitchedOff(t *testing.T) {
 	})
 }
 
-func TestTheConsoleOfAStandbyNamesTheHolder(t *testing.T) {
+func TestTheConsoleOfAStandbyNamesTheActiveNode(t *testing.T) {
 	server := testbucket.InMemory(t)
 	active := startSite(t, inBucketOf(t, server))
 	standby := runNode(t, inBucketOf(t, server))
@@ -203,7 +203,8 @@ func TestTheConsoleOfAStandbyNamesTheHolder(t *testing.T) {
 
 const hostileText = `<script>x("'&</script>` + "\u202e"
 
-// startTroubledSite has hostile text in ids, types, keys, data, answers and reasons. Its home is behind a proxy with a prefix.
+// startTroubledSite has hostile text in ids, types, keys, data, responses and reasons. Its home is behind a proxy with a
+// prefix.
 func startTroubledSite(t *testing.T) (*site, *client.Client) {
 	s := startSiteWithTokens(t)
 	destination := bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

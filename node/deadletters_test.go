@@ -61,7 +61,7 @@ func soon(t *testing.T, what string, ok func() bool) {
 }
 
 // The test follows dead letters on one node, through the HTTP API and with a webhook receiver. It covers
-// listing, refused requests, dry run, replay, discard, audit, ledger, export, a restart and a lost volume.
+// listing, rejected requests, dry run, replay, discard, audit, ledger, export, a restart and a lost volume.
 func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var receiver destination.Server
@@ -96,7 +96,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 		require.Len(t, out["records"], 2)
 		require.Equal(t, "rejected", out["records"].([]any)[0].(map[string]any)["result"])
 
-		// A destination that still refuses; a dry run.
+		// A destination that still rejects events; a dry run.
 		status, out = r.do(http.MethodPost, "/v1/dlq/replay", `{"ids":`+list(ids[0], ids[0], "00")+`,"dry_run":true}`)
 		require.Equal(t, 200, status)
 		require.Equal(t, map[string]any{"would_replay": 2.0, "not_found": 1.0}, out["counts"])
@@ -111,7 +111,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 			return len(failures) == 2 && failures[1].(map[string]any)["status"] == 400.0
 		})
 
-		// It is mended: replayed under the same ids.
+		// It is fixed: replayed under the same ids.
 		before := receiver.Received("it")
 		receiver.Script("it")
 		status, out = r.do(http.MethodPost, "/v1/dlq/replay", `{"ids":`+list(ids[0], ids[1])+`,"reason":"fixed"}`)

@@ -19,7 +19,7 @@ import (
 	"penstock/internal/words"
 )
 
-// incident is a node with the emitter orders/billing, and a destination whose answer the test chooses.
+// incident is a node with the emitter orders/billing, and a destination whose response the test chooses.
 type incident struct {
 	*running
 	response atomic.Pointer[func(w http.ResponseWriter, eventType, id string)]
@@ -69,7 +69,7 @@ func (in *incident) respondWith(f func(w http.ResponseWriter, eventType, id stri
 
 func (in *incident) fix() { in.respondWith(func(http.ResponseWriter, string, string) {}) }
 
-// refuseRefunds answers as an API would, with the event's id in the text.
+// rejectRefunds responds as an API would, with the event's id in the text.
 func (in *incident) rejectRefunds(why string) {
 	in.respondWith(func(w http.ResponseWriter, eventType, id string) {
 		if eventType == "order.refunded" {
@@ -116,7 +116,7 @@ func (in *incident) requireWell() {
 	require.Zero(in.t, s.Totals.Pending+s.Totals.Dead)
 }
 
-func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
+func TestStatusNamesADestinationThatIsDownAndOneRetryFixesIt(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
 		in.send(20, "order.paid")
 		in.requireWell()
@@ -144,7 +144,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryMendsIt(t *testing.T) {
 	})
 }
 
-func TestStatusNamesTheTypeThatADestinationRefusesAndAReplayMendsIt(t *testing.T) {
+func TestStatusNamesTheTypeThatADestinationRejectsAndAReplayFixesIt(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
 		in.rejectRefunds("currency is required")
 		in.send(30, "order.paid")
@@ -180,7 +180,7 @@ func TestStatusNamesParkedKeysAndOneRetryFreesThemAll(t *testing.T) {
 	})
 }
 
-func TestAnActOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T) {
+func TestAnActionOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
 		in.rejectRefunds("currency is required")
 		in.send(9, "order.refunded")

@@ -83,7 +83,7 @@ func TestANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
 		"POST /v1/channels/none/inbound":               404,
 		"POST /v1/channels/none/events":                404,
 		"POST /v1/channels/orders/events?timeout=x":    400,
-		"GET //v1/events/" + strings.Repeat("a", 8000): 307, // net/http starts to send a long answer before the handler ends
+		"GET //v1/events/" + strings.Repeat("a", 8000): 307, // net/http starts to send a long response before the handler ends
 	} {
 		for _, framing := range []string{"Content-Length: 100", "Transfer-Encoding: chunked"} {
 			bubble.Run(t, fmt.Sprintf("%.50s %s", request, framing), func(t *testing.T) {

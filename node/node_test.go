@@ -44,7 +44,7 @@ const (
 	auditDue       = ".audit-due"
 )
 
-// memberlist's Shutdown does not wait for a running probe, which ends at its timeout. Raft never answers a future that
+// memberlist's Shutdown does not wait for a running probe, which ends at its timeout. Raft never completes a future that
 // is pending at shutdown (hashicorp/raft#498).
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"),
@@ -246,7 +246,7 @@ func TestNonMemberSaysHowToJoin(t *testing.T) {
 	require.NoError(t, notReadyReason(s, true))
 }
 
-func TestADirectoryInUseIsRefused(t *testing.T) {
+func TestADirectoryInUseIsRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
 		r := start(t, cfg)

@@ -259,7 +259,7 @@ func TestAClientThatLeavesDuringTheCommitKeepsNoLeaseButPaysForIt(t *testing.T) 
 	})
 }
 
-func TestADrainEndsALongPollWithAnEmptyAnswer(t *testing.T) {
+func TestADrainEndsALongPollWithAnEmptyResponse(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", "")
 		began := time.Now()
@@ -279,7 +279,7 @@ func TestTheRateOfAQueueLimitsItsLeases(t *testing.T) {
 	})
 }
 
-func TestAQueueAtItsShareOfLeasesRefusesAndForgetsNone(t *testing.T) {
+func TestAQueueAtItsQuotaOfLeasesRejectsAndForgetsNone(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", "")
 		q.send(slices.Repeat([]string{"a"}, 600)...)

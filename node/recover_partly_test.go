@@ -93,7 +93,7 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 
 // A damaged segment header blocks appends even if no entry is lost. Recovery once failed to append the entry that makes
 // this node the only voter, after it had changed the cluster id.
-func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
+func TestRecoverFixesDamageThatCostNoEntry(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		cfg := stoppedWithEvents(t)
@@ -110,8 +110,8 @@ func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
 	})
 }
 
-// All is done but for putting the new log in its place. The old one is refused until the recovery is repeated.
-func TestARecoveryCutShortBeforeTheRenamesIsRepeated(t *testing.T) {
+// All is done but for putting the new log in its place. The old one is rejected until the recovery runs again.
+func TestARecoveryCutShortBeforeTheRenamesIsRetried(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		cfg := stoppedWithSegments(t)

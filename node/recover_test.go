@@ -80,7 +80,7 @@ func damageEvents(t *testing.T, cfg config.Config) (lost uint64) {
 }
 
 // The damage is above the state, so recovery cuts the log there and gives up the later entries. The log's mark once
-// still recorded them, so a cluster of one was refused as damaged at every later start.
+// still recorded them, so a cluster of one was rejected as damaged at every later start.
 func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	})
 }
 
-// An inspection recreates the log's lost mark, so it must record the doubt. The node refuses to start both before and
+// An inspection recreates the log's lost mark, so it must record the doubt. The node does not start, before or
 // after the inspection. Only a real recovery ends that.
 func TestInspectionKeepsALogWithoutItsMarkInDoubt(t *testing.T) {
 	t.Parallel()

@@ -97,7 +97,7 @@ func TestAHandleWorksOnlyAtTheQueueThatMadeIt(t *testing.T) {
 	})
 }
 
-func TestARepeatedSendIsStoredOnce(t *testing.T) {
+func TestARetriedSendIsStoredOnce(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.must("CreateQueue", nil)
 		q.Invocation = "the same"

@@ -58,8 +58,8 @@ func TestANodeHasAllItsTimeToHandOverBeforeItLosesItsVote(t *testing.T) {
 	}
 }
 
-// No emitter may move before the leader refuses the change.
-func TestNothingIsHandedOverForAChangeThatIsRefused(t *testing.T) {
+// No emitter may move before the leader rejects the change.
+func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
 	nonvoter := append(voters(true, true, true), cluster.Member{ID: "n", Suffrage: "nonvoter", Reachable: true, PayloadComplete: true})
 	leaver := voters(true, true)
 	leaver[1].Extra, _ = json.Marshal(reported{Leaving: true})

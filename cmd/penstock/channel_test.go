@@ -69,7 +69,7 @@ func TestEveryFieldOfAChannelIsExplained(t *testing.T) {
 	}
 }
 
-func TestARefusalToDropDeliveriesNamesDiscard(t *testing.T) {
+func TestARejectionOfDroppingDeliveriesNamesDiscard(t *testing.T) {
 	f := newFake(t, nil)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/problem+json")

@@ -26,7 +26,7 @@ const trialSpec = `channels:
 `
 
 // trialLines runs "channel test", and returns the rows of its table with single spaces. It checks that only
-// poison and refusals fail the command.
+// poison and rejections fail the command.
 func trialLines(t *testing.T, f *fake, stdin string, args ...string) (lines []string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "channels.yaml")

@@ -19,7 +19,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// fake answers like a node, and records the requests.
+// fake responds like a node, and records the requests.
 type fake struct {
 	*httptest.Server
 	requests  []string
@@ -56,7 +56,7 @@ func newFake(t *testing.T, responses map[string]string) *fake {
 	return f
 }
 
-// cli runs one command line against f. With nil, no node answers.
+// cli runs one command line against f. With nil, no node responds.
 func cli(t *testing.T, f *fake, stdin string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -226,7 +226,7 @@ func TestSendReportsItsOutcome(t *testing.T) {
 }
 
 // An empty table or a row of zeros would look like a result.
-func TestFullyRefusedCommandPrintsOnlyTheError(t *testing.T) {
+func TestFullyRejectedCommandPrintsOnlyTheError(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"POST /v1/channels/a/events": "400 bad-event", "PUT /v1/channels/a": "409 conflict",
 		"PUT /v1/channels/b": `{"name":"b","index":4,"version":4,"changed":true,"semantics":"at-least-once"}`,

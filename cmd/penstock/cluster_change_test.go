@@ -15,7 +15,7 @@ import (
 	"penstock/client"
 )
 
-// members is a fake node. It answers the first membership change with an unknown outcome, and refuses a second. It
+// members is a fake node. It responds to the first membership change with an unknown outcome, and rejects a second. It
 // applies the change later, if at all.
 type members struct {
 	asked   atomic.Int64
@@ -43,7 +43,7 @@ func (m *members) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, `{"type":"urn:penstock:problem:%s","title":"t","status":%d,"detail":"d","committed":%q}`, kind, status, committed)
 }
 
-// After an unknown outcome the command polls the members. A retry would be refused, and would not reveal the first
+// After an unknown outcome the command polls the members. A retry would be rejected, and would not reveal the first
 // outcome.
 func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
 	before := patience
@@ -79,7 +79,7 @@ func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
 	}
 }
 
-// The command waits for a node that has just started. Its polls must not each cause a refusal and an audit record.
+// The command waits for a node that has just started. Its polls must not each cause a rejection and an audit record.
 func TestJoinAsksAgainWhenTheClusterKnowsTheNode(t *testing.T) {
 	var asked, looked atomic.Int64
 	n := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -40,7 +40,7 @@ func TestDevIsReadyOnceTheEmittersHaveOwners(t *testing.T) {
 }
 
 // A second cluster on one machine is a common first mistake.
-func TestAPortInUseIsAnsweredWithTheFlagThatChangesIt(t *testing.T) {
+func TestAPortInUseIsReportedWithTheFlagThatChangesIt(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer l.Close()

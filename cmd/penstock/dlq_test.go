@@ -99,7 +99,7 @@ func TestShowPrintsADeadLetterAsText(t *testing.T) {
 	require.Regexp(t, `(?s)state: +replayed.*resolved: +2025`, out)
 }
 
-// byID answers every id with a status, but the id bad with "failed".
+// byID responds to every id with a status, but the id bad with "failed".
 func byID(t *testing.T, status, bad string) (f *fake, requests chan []string) {
 	requests = make(chan []string, 10)
 	return serving(t, func(w http.ResponseWriter, r *http.Request) {

@@ -26,7 +26,7 @@ func TestEmitterListAndShowNameTheCause(t *testing.T) {
 	require.Regexp(t, `(?s)error: +connection refused \(transient\).*penstock emitter retry orders/crm`, out)
 }
 
-func TestEmitterTestFailsWithTheAnswer(t *testing.T) {
+func TestEmitterTestFailsWithTheResponse(t *testing.T) {
 	const route = "POST /v1/emitters/orders/crm/test"
 	f := newFake(t, map[string]string{route: `{"ok":false,"detail":"401 Unauthorized","response":"bad signature"}`})
 	code, out, _ := cli(t, f, "", "emitter", "test", "orders/crm")

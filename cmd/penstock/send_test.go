@@ -11,7 +11,7 @@ import (
 func TestSendReportsThatItSentNothing(t *testing.T) {
 	f := newFake(t, nil)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"position":4,"record":2,"accepted":1}`) // answers both the offset and the events
+		fmt.Fprint(w, `{"position":4,"record":2,"accepted":1}`) // responds to both the offset and the events
 	})
 	code, _, errs := cli(t, f, "1\n2\n", "send", "c", "--source", "erp")
 	require.Equal(t, 5, code, errs)

@@ -69,7 +69,7 @@ func TestStatusLeadsWithTheFindings(t *testing.T) {
 	}
 }
 
-func TestStatusCheckTellsWarningCriticalAndNoAnswerApart(t *testing.T) {
+func TestStatusCheckTellsWarningCriticalAndNoResponseApart(t *testing.T) {
 	codes := func(f *fake) (all []int) {
 		for _, check := range []string{"--check=", "--check", "--check=critical"} {
 			code, _, _ := cli(t, f, "", "status", check)
@@ -110,7 +110,7 @@ func TestStatusOfANodeWithoutADiagnosisSaysWhatItCannotKnow(t *testing.T) {
 	require.Contains(t, out, "All is well", "a node that can say more is preferred")
 }
 
-func TestAHolderWithItsStandbyIsHealthy(t *testing.T) {
+func TestAnActiveNodeWithItsStandbyIsHealthy(t *testing.T) {
 	subject, standby := statusOf(t, healthyStatus), standbyNamed(t, "b")
 	code, out, errs := cli(t, nil, "", "status", "--check", "--addr", standby.URL+","+subject.URL)
 	require.Zero(t, code, errs)
@@ -149,7 +149,7 @@ func TestOnlyATerminalGetsColourAndHostileTextGetsNone(t *testing.T) {
 	require.NotContains(t, piped.String(), "\033")
 }
 
-func TestTopKeepsTheLastAnswerAndRestoresTheScreen(t *testing.T) {
+func TestTopKeepsTheLastResponseAndRestoresTheScreen(t *testing.T) {
 	f := statusOf(t, troubledStatus)
 	var out screen
 	a := &app{stdout: escaper{&out}, addr: f.URL}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTLSVerbsCreateAndRenewButNeverReplaceAnotherHoldersKey(t *testing.T) {
+func TestTLSVerbsCreateAndRenewButNeverReplaceAnotherSubjectsKey(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "tls")
 	run := func(want int, words string) string {
 		t.Helper()
@@ -69,7 +69,7 @@ func TestExpectClusterSendsNothingToAnotherClusterOfTheSameCA(t *testing.T) {
 	require.NotZero(t, requests.Load())
 }
 
-func TestCAFlagRefusesAPlainHTTPAddress(t *testing.T) {
+func TestCAFlagRejectsAPlainHTTPAddress(t *testing.T) {
 	_, _, errs := cli(t, nil, "", "channel", "list", "--addr", "http://127.0.0.1:1", "--ca", "ca.pem")
 	require.Contains(t, errs, "need TLS")
 }

@@ -43,7 +43,7 @@ func visit(b *Budget, address string, proves bool) (time.Duration, error) {
 	return time.Since(began), err
 }
 
-// flood repeats do in n goroutines for d, and counts its successes. It runs meanwhile when the savings are used up.
+// flood runs do in n goroutines for d, and counts its successes. It runs meanwhile when the savings are used up.
 func flood(n int, d time.Duration, do func(i int) error, meanwhile func()) time.Duration {
 	var done atomic.Int64
 	var wg sync.WaitGroup
@@ -63,7 +63,7 @@ func flood(n int, d time.Duration, do func(i int) error, meanwhile func()) time.
 	return time.Duration(done.Load())
 }
 
-func TestStrangersGetAnEighthOfTheCores(t *testing.T) {
+func TestUnauthenticatedCallersGetAnEighthOfTheCores(t *testing.T) {
 	const n, d = 50, time.Second
 	body, kept := make([]byte, 16<<10), [n]*Account{}
 	for name, attack := range map[string]struct {
@@ -134,7 +134,7 @@ func TestHonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
 }
 
 // The budget of 10,000 cores never runs out, like that of a machine that is slower than the prices say.
-func TestAHeartbeatDoesNotWaitBehindStrangersWhileTheBudgetHasSavings(t *testing.T) {
+func TestAHeartbeatDoesNotWaitBehindUnauthenticatedCallersWhileTheBudgetHasSavings(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const connections, pipelined = 100, 200
 	b := NewBudget(10_000)

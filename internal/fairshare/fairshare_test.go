@@ -8,7 +8,7 @@ import (
 
 const limit = 1 << 16
 
-// grab lets the holders take one unit each in turn, until all are refused.
+// grab lets the owners take one unit each in turn, until all are rejected.
 func grab(used int64, owners int) (own []int64, total int64) {
 	own = make([]int64, owners)
 	for took := true; took; {
@@ -22,20 +22,20 @@ func grab(used int64, owners int) (own []int64, total int64) {
 	return own, used
 }
 
-func TestALoneHolderGetsSevenEighths(t *testing.T) {
+func TestALoneOwnerGetsSevenEighths(t *testing.T) {
 	_, used := grab(0, 1)
 	require.EqualValues(t, limit/8*7, used)
 	require.True(t, Use{Limit: limit}.Fits(limit), "one piece that large could never be taken otherwise")
 	require.False(t, Use{Limit: limit}.Fits(limit+1))
 }
 
-func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
+func TestTheLargestOwnerIsRejectedFirst(t *testing.T) {
 	const used = limit / 8 * 7
 	require.False(t, Use{Limit: limit, Used: used, Own: used - limit/20}.Fits(1))
 	require.True(t, Use{Limit: limit, Used: used, Own: limit / 20}.Fits(1))
 }
 
-func TestSixteenGreedyHoldersLeaveAThousandthForTheNext(t *testing.T) {
+func TestSixteenGreedyOwnersLeaveAThousandthForTheNext(t *testing.T) {
 	_, together := grab(0, 16)
 	var inTurn int64
 	for range 16 {
@@ -47,7 +47,7 @@ func TestSixteenGreedyHoldersLeaveAThousandthForTheNext(t *testing.T) {
 	}
 }
 
-func TestEachPartOfTheReserveLetsAHolderKeepItsOwnAmount(t *testing.T) {
+func TestEachPartOfTheReserveLetsAnOwnerKeepItsOwnAmount(t *testing.T) {
 	for _, c := range []struct{ reserve, free, most int64 }{
 		{0, limit/8 - 1, limit/8 - 1}, {0, limit / 16, limit / 16}, {0, limit/16 - 1, (limit/16 - 1) / 8},
 		{1600, 1599, 1599}, {1600, 800, 800}, {1600, 799, 99},

@@ -193,7 +193,7 @@ func TestWithoutTokensOnlyLoopbackMayOperate(t *testing.T) {
 }
 
 // A browser lends this machine's address to every page it shows.
-func TestWithoutTokensCrossSiteRequestsAreRefused(t *testing.T) {
+func TestWithoutTokensCrossSiteRequestsAreRejected(t *testing.T) {
 	g, err := Open(Config{Addresses: []string{"127.0.0.1:7070", "n1.example:7071", ":7070"}})
 	require.NoError(t, err)
 	for _, c := range []struct {
@@ -293,7 +293,7 @@ func TestGrantIsValidOnlyOnNodesThatKnowItsToken(t *testing.T) {
 	}
 }
 
-func TestInvalidTokenTableIsRefusedWithTheLocation(t *testing.T) {
+func TestInvalidTokenTableIsRejectedWithTheLocation(t *testing.T) {
 	_, good := entry(t, "ok", "viewer")
 	for _, c := range []struct{ text, want string }{
 		{"tokens:\n  - {name: a b, hash: x, allow: [viewer]}", "tokens[0]"},

@@ -37,7 +37,7 @@ func TestOnlyAValidSignatureOfAKnownKeyAuthenticates(t *testing.T) {
 	require.Error(t, err, "the secret is no bearer token")
 }
 
-func TestABadAccessKeyIsRefusedWithoutShowingItsSecret(t *testing.T) {
+func TestABadAccessKeyIsRejectedWithoutShowingItsSecret(t *testing.T) {
 	secret := NewToken()
 	hash, err := Hash(secret)
 	require.NoError(t, err)

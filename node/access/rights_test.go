@@ -44,7 +44,7 @@ func TestAProducerMayUseOnlyTheSourcesOfItsRulesForThatChannel(t *testing.T) {
 	require.True(t, running(t, nil, "").Sources(Actor{}, "bills").Contains("/any"), "an open node restricts nobody")
 }
 
-func TestARefusalNamesTheCallerAndTheMissingRoles(t *testing.T) {
+func TestARejectionNamesTheCallerAndTheMissingRoles(t *testing.T) {
 	g, a := tokenActor(t, "producer:orders")
 	export := Need{Any: []Role{Operator, Admin}, Also: []Role{Consumer}}
 	require.EqualError(t, g.Allow(a, NeedAny(Admin), "orders"), "not allowed: token shop needs admin")
@@ -102,7 +102,7 @@ func TestEveryTokenThatCanBeHashedAuthenticates(t *testing.T) {
 	}
 }
 
-func TestAnEntryThatCouldMeanTwoThingsOrNothingIsRefused(t *testing.T) {
+func TestAnEntryThatCouldMeanTwoThingsOrNothingIsRejected(t *testing.T) {
 	_, good := entry(t, "ok", "viewer")
 	_, namesake := entry(t, "ok", "viewer")
 	hash := strings.Repeat("0", 64)
@@ -201,7 +201,7 @@ certificates:
 	})
 }
 
-func TestAnOpenNodeAnswersToTheNameOfItsMachine(t *testing.T) {
+func TestAnOpenNodeRespondsToTheNameOfItsMachine(t *testing.T) {
 	name, err := os.Hostname()
 	require.NoError(t, err)
 	for _, host := range []string{name, "[::1]", ""} {

@@ -245,7 +245,7 @@ func TestAccessDocument(t *testing.T) {
 	require.Equal(t, want, old, "docs/operate/access.md: run this test with -update")
 }
 
-func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
+func TestWithoutTokensPrivilegedRoutesRespondOnLoopbackOnly(t *testing.T) {
 	s, _, tr := guarded(t)
 	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
@@ -272,7 +272,7 @@ func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
 	}
 }
 
-func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
+func TestChannelActionsAndRejectionsAreAudited(t *testing.T) {
 	s, tokens, tr := guarded(t)
 	as := func(role string) string { return "Authorization: Bearer " + tokens[role] }
 	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none"}`, as("admin")).ok(nil)
@@ -293,7 +293,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	tr.take()
 	actions := s.Actions()
 
-	// Only an authenticated caller's refusal leaves a record.
+	// Only an authenticated caller's rejection leaves a record.
 	s.call("DELETE", "/v1/cluster/members/n3", "", as("viewer")).problem(403, "forbidden")
 	s.call("POST", "/v1/dlq/replay", "{}", as("producer")).problem(403, "forbidden")
 	s.call("DELETE", "/v1/cluster/members/n3", "").problem(401, "unauthorized")
@@ -307,8 +307,8 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	require.Equal(t, actions, s.Actions())
 }
 
-// The executing node may refuse a request that the receiving node allowed.
-func TestRefusalByTheExecutingNodeIsAnswered403(t *testing.T) {
+// The executing node may reject a request that the receiving node allowed.
+func TestRejectionByTheExecutingNodeReturns403(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.Put(orders())
 	var grant []byte
@@ -327,7 +327,7 @@ func TestRefusalByTheExecutingNodeIsAnswered403(t *testing.T) {
 }
 
 // Without tokens, a remote caller is anonymous and must not be able to write to the trail.
-func TestAnAnonymousRefusalLeavesNoRecord(t *testing.T) {
+func TestAnAnonymousRejectionLeavesNoRecord(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
 	s.api.deps.Audit = tr
@@ -354,7 +354,7 @@ func TestAnExportNeedsTheRightToThePayload(t *testing.T) {
 	s.call("GET", "/v1/dlq/export?channel=orders", "", "Authorization: Bearer "+tokens["operator"]).problem(403, "forbidden")
 }
 
-func TestUnknownQueryParametersAreRefused(t *testing.T) {
+func TestUnknownQueryParametersAreRejected(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	for _, path := range []string{"/v1/channels/orders/events?form=5", "/v1/channels/orders/events?limit=1&limit=2", "/v1/cluster?x", "/v1/channels/orders/ledger?stale=1;x", "/v1/dlq?chanel=orders"} {
@@ -391,7 +391,7 @@ func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	}
 }
 
-func TestEveryAnswerHasARequestID(t *testing.T) {
+func TestEveryResponseHasARequestID(t *testing.T) {
 	s := newSurface(t)
 	require.Equal(t, "abc-1", s.call("GET", "/healthz", "", "X-Request-Id: abc-1").header.Get("X-Request-Id"))
 	for _, id := range []string{"", "a b", strings.Repeat("x", 129), "a\tb", "ä"} {
@@ -400,8 +400,8 @@ func TestEveryAnswerHasARequestID(t *testing.T) {
 	}
 }
 
-// A panic is a bug. The server answers, counts and logs it, so that it does not look like a lost connection.
-func TestAPanicIsAnsweredAndCounted(t *testing.T) {
+// A panic is a bug. The server responds, counts and logs it, so that it does not look like a lost connection.
+func TestAPanicGetsAResponseAndIsCounted(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.stub("GET /v1/audit", func(http.ResponseWriter, *http.Request) { panic("invariant") })
 	s.stub("POST /v1/dlq/replay", func(http.ResponseWriter, *http.Request) { panic("invariant") })

@@ -20,8 +20,8 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// An operator tries to bury an act: first with flood.json, which changes nothing, and then with real acts.
-func TestAnOperatorCannotFloodOutAnAct(t *testing.T) {
+// An operator tries to bury an action: first with flood.json, which changes nothing, and then with real actions.
+func TestAnOperatorCannotFloodOutAnAction(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.DeadLetters("n2", 1)
@@ -73,7 +73,7 @@ type stalledClient struct {
 func (c stalledClient) Write(p []byte) (int, error)        { return c.conn.Write(p) }
 func (c stalledClient) SetWriteDeadline(t time.Time) error { return c.conn.SetWriteDeadline(t) }
 
-// stall sends a request and does not read the answer. It must be called inside a synctest bubble.
+// stall sends a request and does not read the response. It must be called inside a synctest bubble.
 func (s *surface) stall(from, method, path, body string) {
 	server, client := net.Pipe()
 	r := httptest.NewRequest(method, path, strings.NewReader(body))

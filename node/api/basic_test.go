@@ -54,7 +54,7 @@ func TestAPageOfAnotherSiteCannotSendWithAPasswordOrToAnOpenNode(t *testing.T) {
 	}
 }
 
-// The listener lets known callers pass when strangers hold all connections.
+// The listener lets known callers pass when unauthenticated callers hold all connections.
 func TestTheListenerKnowsAProducerByItsPassword(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	r := httptest.NewRequest("POST", ordersPath, nil)

@@ -99,7 +99,7 @@ func TestOverQuotaIs429WithReasonAndRetryAfter(t *testing.T) {
 	}
 }
 
-func TestOneForeignSourceRefusesAWholeBatch(t *testing.T) {
+func TestOneForeignSourceRejectsAWholeBatch(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	as := s.withEntries(map[string]string{"shop": `allow: ["producer:orders source=/s"]`})

@@ -37,7 +37,7 @@ func (s *surface) storedWebhook() spec.Webhook {
 	return *stored.Spec.Emitters[0].Webhook
 }
 
-func TestAnEditKeepsTheRedactedValuesAndNoAnswerShowsThem(t *testing.T) {
+func TestAnEditKeepsTheRedactedValuesAndNoResponseShowsThem(t *testing.T) {
 	s, shown := withSecrets(t)
 	var applied apitype.Applied
 	responses := s.call("PUT", editedPath, edited(shown)).ok(&applied).body

@@ -15,7 +15,7 @@ func (s *surface) putByKey(fields string, headers ...string) response {
 	return s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"key"`+fields+`}`, headers...)
 }
 
-func TestANewChannelRefusesEventsWithoutAKey(t *testing.T) {
+func TestANewChannelRejectsEventsWithoutAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		require.NotContains(t, s.putByKey("").ok(nil).body, "warnings")

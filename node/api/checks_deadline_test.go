@@ -11,7 +11,7 @@ import (
 )
 
 // A check that was stopped says nothing about the event, so the event must not be kept as poison.
-func TestASlowSchemaCheckIsAnsweredAtTheDeadline(t *testing.T) {
+func TestASlowSchemaCheckGetsAResponseAtTheDeadline(t *testing.T) {
 	s := newSurface(t)
 	var numbers []string
 	for i := range 10_000 {

@@ -55,12 +55,12 @@ func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 	}
 }
 
-// holder is the node that holds a bucket. As a member it has another name.
+// activeNode is the node that holds a bucket. As a member it has another name.
 type activeNode struct{ Cluster }
 
 func (activeNode) IsLeader() bool { return true }
 
-func TestOnlyAProducerLearnsWhoAnswersAndWhoLeads(t *testing.T) {
+func TestOnlyAProducerLearnsWhoRespondsAndWhoLeads(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	names := func(a response) string {

@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestTheShortAnswerOfIngestIsTheSameJSON(t *testing.T) {
+func TestTheShortResponseOfIngestIsTheSameJSON(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		result, want := rapid.Make[apitype.SendResult]().Draw(t, "result"), httptest.NewRecorder()
 		result.Events = nil

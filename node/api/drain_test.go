@@ -72,7 +72,7 @@ func (s *surface) bodies() int {
 	return len(s.api.drain.mu.bodies)
 }
 
-func TestDrainAnswersAcceptedRequestsAndRefusesNewOnes(t *testing.T) {
+func TestDrainFinishesAcceptedRequestsAndRejectsNewOnes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -114,7 +114,7 @@ func TestDrainWithNothingAcceptedIsOverAtOnce(t *testing.T) {
 	require.NoError(t, s.api.WaitQuiet(context.Background()))
 }
 
-func TestBodiesCutOffByADrainAreAnswered(t *testing.T) {
+func TestBodiesCutOffByADrainGetAResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -166,9 +166,9 @@ func TestABadBodyDuringADrainIsStillABadBody(t *testing.T) {
 	})
 }
 
-// A trickling client gets a definite answer within the request's timeout. So does a client whose body is refused
+// A trickling client gets a definite response within the request's timeout. So does a client whose body is rejected
 // unread.
-func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
+func TestATricklingBodyGetsAResponseWithinTheTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
 		s.Put(orders())
@@ -245,9 +245,9 @@ func TestConnectionIsReusableAfterASlowWriteWithoutABody(t *testing.T) {
 	})
 }
 
-// An early answer must reach a client that is still sending. A reset would leave the outcome unknown. The
+// An early response must reach a client that is still sending. A reset would leave the outcome unknown. The
 // kernel sends that reset, so the test uses real sockets.
-func TestARefusalReachesAClientThatStillSends(t *testing.T) {
+func TestARejectionReachesAClientThatStillSends(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	server := s.serve()

@@ -143,7 +143,7 @@ type response struct {
 	body   string
 }
 
-// call makes one request, and requires an answer that the OpenAPI document allows. headers are "Name: value".
+// call makes one request, and requires a response that the OpenAPI document allows. headers are "Name: value".
 func (s *surface) call(method, path, body string, headers ...string) response {
 	s.t.Helper()
 	r := httptest.NewRequest(method, path, strings.NewReader(body))

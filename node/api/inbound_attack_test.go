@@ -21,7 +21,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestStrangersShareOneCatchUpASecond(t *testing.T) {
+func TestUnauthenticatedCallersShareOneCatchUpASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		for i := range 300 {
@@ -37,7 +37,7 @@ func TestStrangersShareOneCatchUpASecond(t *testing.T) {
 	})
 }
 
-func TestInboundWebhooksOfOneIPv6NetworkHaveOneShare(t *testing.T) {
+func TestInboundWebhooksOfOneIPv6NetworkHaveOneQuota(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
 	for capacity := true; capacity; {
@@ -130,7 +130,7 @@ func TestAToleranceBeyondTheDedupWindowGetsAWarning(t *testing.T) {
 	require.Contains(t, fmt.Sprint(s.applyStripe(`,"tolerance":"1h"`, `,"dedup":{"window":"90m"}`)), "twice inbound.tolerance")
 }
 
-func TestTheDefaultWindowCoversTheSendersRepeats(t *testing.T) {
+func TestTheDefaultWindowCoversTheSendersRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		require.Empty(t, s.applyStripe("", `,"dedup":{"max_keys":1000}`))
@@ -147,7 +147,7 @@ func TestTheDefaultWindowCoversTheSendersRepeats(t *testing.T) {
 	})
 }
 
-// paidInput is the input of a stranger who must wait for seconds to pay for it.
+// paidInput is the input of an unauthenticated caller who must wait for seconds to pay for it.
 type paidInput struct{ account *anonymous.Account }
 
 func (p paidInput) Read([]byte) (int, error) { return 0, p.account.Received(make([]byte, 16<<20)) }

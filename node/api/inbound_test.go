@@ -155,7 +155,7 @@ func (s *surface) fromGitHub(secret, body string) response {
 	return s.call("POST", inboundPath, body, jsonType, "X-Hub-Signature-256: sha256="+hexMAC(secret, body), "RemoteAddr: 192.0.2.1:1")
 }
 
-func TestInboundRefusesNothingForItsContent(t *testing.T) {
+func TestInboundRejectsNothingForItsContent(t *testing.T) {
 	s := newSurface(t, func(c *limits) { c.Limits.EventBytes, c.Limits.BodyBytes = 100, 200 })
 	c := orders()
 	c.Order, c.OnMissingKey, c.Schema = spec.OrderKey, spec.MissingKeyReject, spec.RawJSON(`{"required":["n"]}`)
@@ -175,7 +175,7 @@ func TestInboundRefusesNothingForItsContent(t *testing.T) {
 	s.fromGitHub("x", strings.Repeat(" ", 201)).problem(413, "too-large")
 }
 
-func TestInboundAnswersOnlyASignedChallenge(t *testing.T) {
+func TestInboundRespondsOnlyToASignedChallenge(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeSlack}, "x")
 	body, now := `{"type":"url_verification","challenge":"abc"}`, fmt.Sprint(time.Now().Unix())
@@ -221,7 +221,7 @@ func TestInboundVerifiesAgainAfterTheSpecChanged(t *testing.T) {
 	require.Empty(t, s.storedEvents())
 }
 
-// Behind a proxy, strangers and senders have the same address.
+// Behind a proxy, unauthenticated callers and senders have the same address.
 func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
 	for name, limit := range map[string]func(*limits){
 		"requests": func(c *limits) { c.InFlight = 4 },

@@ -23,7 +23,7 @@ func TestEveryReasonOfIngestHasAProblem(t *testing.T) {
 	require.Equal(t, 500, s.api.ingestProblem(&ingest.Error{Reason: 255, Err: errors.New("a new reason")}).Status)
 }
 
-func TestARefusalOfPoisonNamesTheEvent(t *testing.T) {
+func TestARejectionOfPoisonNamesTheEvent(t *testing.T) {
 	p := newSurface(t).api.ingestProblem(&ingest.Error{Reason: ingest.QuotaFull, Err: &ingest.PoisonError{Err: errors.New("full"), Ordinal: 3}})
 	require.Equal(t, 429, p.Status)
 	require.Equal(t, new(3), p.Ordinal)

@@ -31,8 +31,8 @@ import (
 
 const ordersPath = "/v1/channels/orders/events"
 
-// Each result of a proposal has a distinct answer, which says whether it was committed (P7).
-func TestEveryOutcomeOfAProposalHasItsOwnAnswer(t *testing.T) {
+// Each result of a proposal has a distinct response, which says whether it was committed (P7).
+func TestEveryOutcomeOfAProposalHasItsOwnResponse(t *testing.T) {
 	no, unknown := cluster.NotCommitted, cluster.Unknown
 	for _, c := range []struct {
 		outcome   cluster.Outcome
@@ -92,7 +92,7 @@ func TestARetryOfAnUnknownOutcomeIsStoredOnce(t *testing.T) {
 	require.Equal(t, 1, again.Duplicates)
 }
 
-func TestAnswerSaysWhereEachEventIs(t *testing.T) {
+func TestResponseSaysWhereEachEventIs(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	var first, second apitype.SendResult
@@ -219,7 +219,7 @@ func TestABatchUnderAnOldSpecIsValidatedAgain(t *testing.T) {
 	require.Equal(t, uint64(1), accepted(t, s))
 }
 
-func TestAdmissionRefusesAtOnceAndReleasesItsReservation(t *testing.T) {
+func TestAdmissionRejectsAtOnceAndReleasesItsReservation(t *testing.T) {
 	s := newSurface(t, func(c *limits) {
 		c.InFlight, c.InFlightBytes = 2, 10_000
 		c.Limits.BodyBytes, c.Limits.EventBytes = 10_000, 10_000
@@ -465,7 +465,7 @@ type sizedLog struct {
 
 func (l sizedLog) Stats() wal.Stats { return *l.stats }
 
-func TestAParkingChannelTakesEventsWhileTheLogHasRoom(t *testing.T) {
+func TestAParkingChannelTakesEventsWhileTheLogHasSpace(t *testing.T) {
 	b, stats := testbed.New(t), wal.Stats{MaxBytes: 1000, RetainedBytes: 749, FreeBytes: 1 << 30}
 	b.Log = sizedLog{b.Log, &stats}
 	s, c := surfaceOn(t, b), orders()

@@ -41,7 +41,7 @@ func TestBadJobRequestNamesItsField(t *testing.T) {
 	require.Empty(t, s.Machine.Jobs())
 }
 
-func TestEveryActOnAJobIsAudited(t *testing.T) {
+func TestEveryActionOnAJobIsAudited(t *testing.T) {
 	s, _ := withLettersForJobs(t)
 	body := jobBody(apitype.JobDeadLetters, `"rate":"100/s"`)
 	code, out := s.post("/v1/jobs", body)

@@ -19,7 +19,7 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// meteredClient takes pause for each piece of an answer. Without a pause, it measures the heap at the first piece.
+// meteredClient takes pause for each piece of a response. Without a pause, it measures the heap at the first piece.
 type meteredClient struct {
 	*httptest.ResponseRecorder
 	heap  int
@@ -114,7 +114,7 @@ func TestAReaderOfAListInPartsMustKeepTheSameSpeed(t *testing.T) {
 	})
 }
 
-func TestFewLargeAnswersOfARouteAreInMemory(t *testing.T) {
+func TestFewLargeResponsesOfARouteAreInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		built, large := make(chan struct{}, 100), make([]byte, slowPart+1)

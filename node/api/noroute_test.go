@@ -6,6 +6,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEventsForAnEmptyChannelNameAreRefusedAndNotRedirected(t *testing.T) {
+func TestEventsForAnEmptyChannelNameAreRejectedAndNotRedirected(t *testing.T) {
 	require.Equal(t, "no", newSurface(t).call("POST", "/v1/channels//events", "{}").problem(404, "not-found").Committed)
 }

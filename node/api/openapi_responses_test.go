@@ -22,7 +22,7 @@ var document struct {
 	compiler *jsonschema.Compiler
 }
 
-// allowedBy returns the schema of an answer, which is nil unless the answer is JSON.
+// allowedBy returns the schema of a response, which is nil unless the response is JSON.
 func allowedBy(pattern string, status int, media string) (*jsonschema.Schema, error) {
 	document.Lock()
 	defer document.Unlock()

@@ -133,8 +133,8 @@ func (s *schemas) of(t reflect.Type, request bool) object {
 	return ref("schemas", name)
 }
 
-// ofStruct lets an answer grow, and requires the fields that it always has. A request is closed, because the node
-// refuses unknown keys. Its required fields are refinements.
+// ofStruct lets a response grow, and requires the fields that it always has. A request is closed, because the node
+// rejects unknown keys. Its required fields are refinements.
 func (s *schemas) ofStruct(t reflect.Type, name string, request bool) object {
 	properties, required := object{}, []string(nil)
 	for _, f := range reflect.VisibleFields(t) {

@@ -165,7 +165,7 @@ func (d described) operation(t *testing.T, types *schemas, r route) object {
 	return out
 }
 
-// statusesOf lists what a route can answer because of its declaration.
+// statusesOf lists what a route can return because of its declaration.
 func statusesOf(r route) []int {
 	out := []int{200, 400, 414, 429, 431, 500, 503}
 	add := func(applies bool, statuses ...int) {

@@ -92,8 +92,8 @@ func TestPaddingIsFreedBeforeTheCommit(t *testing.T) {
 	})
 }
 
-// A large answer blocks its handler, with the connection and the admission, until the client reads it.
-func TestRefusalsDoNotEchoLongInput(t *testing.T) {
+// A large response blocks its handler, with the connection and the admission, until the client reads it.
+func TestRejectionsDoNotEchoLongInput(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	long := strings.Repeat("&", 50_000)
@@ -121,7 +121,7 @@ func TestPaddingAndBrokenBodiesCountAgainstTheQuota(t *testing.T) {
 	}
 }
 
-func TestTheRefusalOfUnknownParametersIsShort(t *testing.T) {
+func TestTheRejectionOfUnknownParametersIsShort(t *testing.T) {
 	long := strings.Repeat("%F3%A0%80%81", 64) // each is quoted as ten bytes
 	err := route{query: []string{"detail"}}.checkQuery("a" + long + "&b" + long + "&c" + long)
 	require.Less(t, len(err.Error()), 400)

@@ -50,13 +50,13 @@ func TestAWaitEndsWithItsChannel(t *testing.T) {
 }
 
 // The channel can be recreated between the lookup and a read by name.
-func TestAnAnswerNeverMixesTwoChannelsWithOneName(t *testing.T) {
+func TestAResponseNeverMixesTwoChannelsWithOneName(t *testing.T) {
 	for _, path := range []string{"/events?from=1", "/offsets"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSurface(t)
 			s.Put(orders())
 			s.call("POST", ordersPath+"?source=s&offset=7:1", batch("old"), batchType).ok(nil)
-			give := s.busyCores() // the channel is looked up, then the answer waits to be made
+			give := s.busyCores() // the channel is looked up, then the response waits to be made
 			got := make(chan response)
 			go func() { got <- s.get("/v1/channels/orders" + path) }()
 			synctest.Wait()

@@ -15,7 +15,7 @@ import (
 	"penstock/node/access"
 )
 
-// refused returns the counts above 0, by "CHANNEL REASON".
+// rejected returns the counts above 0, by "CHANNEL REASON".
 func (s *surface) rejected() map[string]float64 {
 	families, err := s.api.deps.Gatherer.Gather()
 	require.NoError(s.t, err)
@@ -30,7 +30,7 @@ func (s *surface) rejected() map[string]float64 {
 	return counts
 }
 
-func TestRefusalsAreCountedByChannelAndAStrangerAddsNoSeries(t *testing.T) {
+func TestRejectionsAreCountedByChannelAndAnUnauthenticatedCallerAddsNoSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
 		var log bytes.Buffer
@@ -64,7 +64,7 @@ func TestRefusalsAreCountedByChannelAndAStrangerAddsNoSeries(t *testing.T) {
 	})
 }
 
-func TestTheLogNamesAMistypedChannelAndTheAnswerAnUnknownToken(t *testing.T) {
+func TestTheLogNamesAMistypedChannelAndTheResponseAnUnknownToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
 		var log strings.Builder

@@ -22,7 +22,7 @@ func (s *surface) post(path, body string) (status int, response map[string]any) 
 	return a.code, response
 }
 
-// operatorActs returns the paths and bodies of acts that would change something.
+// operatorActions returns the paths and bodies of actions that would change something.
 func (s *surface) operatorActions() map[string]string {
 	body := `{"ids":["` + s.DeadLetters("n2", 1)[0] + `"],"reason":"r"}`
 	return map[string]string{"/v1/dlq/replay": body, "/v1/dlq/discard": body, "/v1/emitters/c/e/pause": ""}
@@ -32,7 +32,7 @@ func (s *surface) failProposals(outcome cluster.Outcome, reason cluster.Reason) 
 	s.BeforePropose = func(context.Context, []byte) error { return &cluster.ProposeError{Outcome: outcome, Reason: reason} }
 }
 
-func TestActOnAStoppingNodeIsAnsweredShuttingDown(t *testing.T) {
+func TestActionOnAStoppingNodeReturnsShuttingDown(t *testing.T) {
 	s := newSurface(t)
 	s.failProposals(cluster.NotCommitted, cluster.ReasonShutdown)
 	for path, body := range s.operatorActions() {
@@ -42,7 +42,7 @@ func TestActOnAStoppingNodeIsAnsweredShuttingDown(t *testing.T) {
 	}
 }
 
-func TestProblemOfAnActSaysWhetherItWasCommitted(t *testing.T) {
+func TestProblemOfAnActionSaysWhetherItWasCommitted(t *testing.T) {
 	s := newSurface(t)
 	for path, body := range s.operatorActions() {
 		s.failProposals(cluster.NotCommitted, cluster.ReasonNoLeader)
@@ -53,7 +53,7 @@ func TestProblemOfAnActSaysWhetherItWasCommitted(t *testing.T) {
 	}
 }
 
-func TestEveryActHonoursTheClientsTimeout(t *testing.T) {
+func TestEveryActionHonoursTheClientsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.BeforePropose = func(ctx context.Context, _ []byte) error { <-ctx.Done(); return ctx.Err() }
@@ -65,7 +65,7 @@ func TestEveryActHonoursTheClientsTimeout(t *testing.T) {
 	})
 }
 
-func TestRefusedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // P9
+func TestRejectedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // P9
 	s := newSurface(t)
 	ids := s.DeadLetters("n1", 1)
 	many, err := json.Marshal(make([]string, 51))
@@ -131,8 +131,8 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	require.Equal(t, before, s.Applied())
 }
 
-// An act that changes nothing gets the usual answer, and writes neither a command nor an audit record.
-func TestAnActThatChangesNothingWritesNothing(t *testing.T) {
+// An action that changes nothing gets the usual response, and writes neither a command nor an audit record.
+func TestAnActionThatChangesNothingWritesNothing(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	nobody := `{"ids":["` + strings.Repeat("0", len(ids[0])) + `"],"reason":"r"}`
@@ -176,7 +176,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 }
 
 // The outcome is reported as unknown only if it really is unknown (P7).
-func TestActThatCannotBeginIsAnswered429Or503(t *testing.T) {
+func TestActionThatCannotBeginReturns429Or503(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n1", 1)
 	for i := range 1000 {

@@ -15,7 +15,7 @@ import (
 )
 
 // Clients may depend on the order of fields, on omitted fields, and on null against [].
-func TestAnswersKeepTheirBytes(t *testing.T) {
+func TestResponsesKeepTheirBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.api.deps.Ready = func() error { return nil }

@@ -14,7 +14,7 @@ import (
 	"penstock/cluster"
 )
 
-func TestUnknownRoutesAnswerWithAProblem(t *testing.T) {
+func TestUnknownRoutesRespondWithAProblem(t *testing.T) {
 	s := newSurface(t)
 	for _, path := range []string{"/", "/v1", "/v1/nothing", "/v1/channels/orders/nothing", "/v2/channels"} {
 		s.get(path).problem(404, "not-found")
@@ -48,7 +48,7 @@ func TestMembershipChangesAreMappedToTheCluster(t *testing.T) {
 	require.Len(t, s.Actions(), 7)
 }
 
-// A membership change fails like any proposal: it is refused, not begun, or has an unknown outcome (P7).
+// A membership change fails like any proposal: it is rejected, not begun, or has an unknown outcome (P7).
 func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 	s := newSurface(t)
 	for _, c := range []struct {

@@ -60,7 +60,7 @@ func searchable(t *testing.T, test func(*testing.T, *surface)) {
 			jsonEvent("c", "orders", "", `{"n":3}`), keyed, jsonEvent("e", "user.left", "k1", `{}`),
 		} {
 			s.Advance(10 * time.Minute)
-			s.Commit(s.RequestOf("other", e), s.RequestOf("orders", e, e)) // the repeat is a duplicate
+			s.Commit(s.RequestOf("other", e), s.RequestOf("orders", e, e)) // the retry is a duplicate
 		}
 		test(t, s)
 	})
@@ -141,7 +141,7 @@ func TestAPollGetsEachNewEventOnceAndReadsNoOldEntry(t *testing.T) {
 	})
 }
 
-func TestASlowSearchAnswersInTimeWithItsProgress(t *testing.T) {
+func TestASlowSearchRespondsInTimeWithItsProgress(t *testing.T) {
 	for _, read := range []time.Duration{10 * time.Millisecond, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSurface(t)

@@ -13,7 +13,7 @@ import (
 	"penstock/node/access"
 )
 
-func TestAStandbyMarksItsAnswersAndNeverCallsItselfTheHolder(t *testing.T) {
+func TestAStandbyMarksItsResponsesAndNeverCallsItselfTheActiveNode(t *testing.T) {
 	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
 	s := NewStandby("b", open, false, prometheus.NewRegistry())

@@ -256,7 +256,7 @@ func TestTailKeepsAFuturePosition(t *testing.T) {
 	}
 }
 
-func TestTailRefusesRequestsThatItCannotServe(t *testing.T) {
+func TestTailRejectsRequestsThatItCannotServe(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	for _, q := range []string{"from=x", "from=1.x", "from=-1", "limit=0", "limit=10001", "limit=x", "wait=5", "wait=-1s"} {

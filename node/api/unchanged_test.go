@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Putting an unchanged spec or deleting a missing channel gets the usual answer. Neither writes a command or a
+// Putting an unchanged spec or deleting a missing channel gets the usual response. Neither writes a command or a
 // record.
 func TestUnchangedChannelIsNotWritten(t *testing.T) {
 	s := newSurface(t)
@@ -55,8 +55,8 @@ func TestASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	require.Equal(t, before+1, s.Applied(), "events are written even with a known offset")
 }
 
-// A refused read suggests ?stale=1 only on routes that accept it.
-func TestARefusedReadSaysThatStaleHelps(t *testing.T) {
+// A rejected read suggests ?stale=1 only on routes that accept it.
+func TestARejectedReadSaysThatStaleHelps(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	s.ReadIndexError = errors.New("no leader within 3s")

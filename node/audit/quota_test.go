@@ -28,12 +28,12 @@ func newTrail(b *testbed.Bed) *Trail { return New(b, b.Machine, day, slog.New(sl
 
 func succeed([16]byte) (result, detail string) { return fsm.AuditSuccess, "" }
 
-// largeAct takes about 100 KB of the trail.
+// largeAction takes about 100 KB of the trail.
 func largeAction(actor string) Action {
 	return Action{Actor: actor, Name: "dlq.replay", Targets: slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)}
 }
 
-// flood repeats the act on each node in turn until the quota refuses it, and returns how often it succeeded.
+// flood runs the action on each node in turn until the quota rejects it, and returns how often it succeeded.
 func flood(t *testing.T, action Action, nodes ...*Trail) int {
 	for n := range 200 {
 		if err := nodes[n%len(nodes)].Do(t.Context(), action, succeed); err != nil {
@@ -97,7 +97,7 @@ func TestNoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "root2", Name: "cluster.remove"}, succeed), "admins share their reserve")
 }
 
-func TestDropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
+func TestDropsAndRejectionsLeaveHalfOfTheCapacityToOperators(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	write(b, int(common.records/4), "producer", "channel.put", fsm.AuditRejected)
@@ -107,7 +107,7 @@ func TestDropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "emitter.pause"}, succeed))
 }
 
-func TestUnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
+func TestUnfinishedActionsOfOperatorsLeaveCapacityForAnAdmin(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	for i := range 6 * maxUnfinished {
@@ -117,7 +117,7 @@ func TestUnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, succeed))
 }
 
-func TestRefusalsOfManyActorsShareOneAccount(t *testing.T) {
+func TestRejectionsOfManyActorsShareOneAccount(t *testing.T) {
 	b := testbed.New(t)
 	for i := range common.records / 4 {
 		id := [16]byte{1, byte(i), byte(i >> 8)}

@@ -12,8 +12,8 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// A month of refusals on every action must use only a small part of the trail's 10,000 records.
-func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
+// A month of rejections on every action must use only a small part of the trail's 10,000 records.
+func TestAFloodOfRejectionsDoesNotPushTheTrailOut(t *testing.T) {
 	r, now, records, counted := newRejections(), time.Unix(1e9, 0), 0, 0
 	const hours = 24 * 30
 	for range hours * 60 * 6 { // every ten seconds of a month
@@ -38,7 +38,7 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 	require.LessOrEqual(t, len(r.kinds), maxRejectionKinds)
 }
 
-func TestOneRecordCountsManyRefusals(t *testing.T) {
+func TestOneRecordCountsManyRejections(t *testing.T) {
 	w := testbed.New(t)
 	s := newTrail(w)
 	ctx := context.Background()

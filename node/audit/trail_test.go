@@ -26,7 +26,7 @@ func newest(b *testbed.Bed) apitype.AuditRecord {
 	return RecordOf(b.Machine.Audit(fsm.AuditQuery{Newest: true})[0])
 }
 
-func TestAnActIsOnRecordInFullBeforeItStarts(t *testing.T) {
+func TestAnActionIsOnRecordInFullBeforeItStarts(t *testing.T) {
 	for _, actionName := range []string{ChannelPut, ConnectorCheck, "dlq.replay"} {
 		b := testbed.New(t)
 		action := Action{Actor: "ada", Name: actionName, Reason: "why", RequestID: "r1", Targets: []string{"a", "b"}}
@@ -48,7 +48,7 @@ func TestAnActIsOnRecordInFullBeforeItStarts(t *testing.T) {
 	}
 }
 
-func TestChangesAreKeptWholeOrRefused(t *testing.T) {
+func TestChangesAreKeptWholeOrRejected(t *testing.T) {
 	for _, size := range []int{1, maxChangeBytes - 1} {
 		b, action := testbed.New(t), Action{Actor: "ada", Name: ChannelPut, Targets: []string{"a"}, Changes: []string{strings.Repeat("x", size)}}
 		require.NoError(t, action.CheckChanges())
@@ -58,7 +58,7 @@ func TestChangesAreKeptWholeOrRefused(t *testing.T) {
 	require.Error(t, Action{Changes: []string{strings.Repeat("x", maxChangeBytes-1), ""}}.CheckChanges())
 }
 
-func TestNoActStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
+func TestNoActionStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
 	lost := &cluster.ProposeError{Outcome: cluster.Unknown}
 	for name, prepare := range map[string]func(*testbed.Bed){
 		"the response is lost": func(b *testbed.Bed) { b.AfterPropose = func([]byte) error { return lost } },
@@ -104,7 +104,7 @@ func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
 	}
 }
 
-func TestAnActThatPanicsIsRecordedAsUnknown(t *testing.T) {
+func TestAnActionThatPanicsIsRecordedAsUnknown(t *testing.T) {
 	b := testbed.New(t)
 	require.Panics(t, func() {
 		_ = newTrail(b).Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, func([16]byte) (string, string) { panic("bug") })
@@ -112,7 +112,7 @@ func TestAnActThatPanicsIsRecordedAsUnknown(t *testing.T) {
 	require.Equal(t, fsm.AuditUnknown, newest(b).Result)
 }
 
-func TestARefusedCallerCannotMakeItsRecordLarge(t *testing.T) {
+func TestARejectedCallerCannotMakeItsRecordLarge(t *testing.T) {
 	b, action := testbed.New(t), largeAction("eve")
 	action.Reason, action.Changes = strings.Repeat("r", 5000), []string{"change"}
 	newTrail(b).Reject(t.Context(), action, "forbidden")
@@ -120,7 +120,7 @@ func TestARefusedCallerCannotMakeItsRecordLarge(t *testing.T) {
 	require.Equal(t, largeAction("eve").Targets, action.Targets)
 }
 
-func TestOnlyTheActsOfAnAdminMayUseTheAdminsReserve(t *testing.T) {
+func TestOnlyTheActionsOfAnAdminMayUseTheAdminsReserve(t *testing.T) {
 	for action, want := range map[string]bool{
 		"channel.delete": true, "connector.check": true, "offsets.publish": true, "cluster.remove": true,
 		"cluster.dedup": false, "dlq.replay": false, "emitter.pause": false, "source.skip": false, "job.start": false,
@@ -146,13 +146,13 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 	}
 }
 
-func TestLargeDropsTakeOnlyAQuarterOfTheRoom(t *testing.T) {
+func TestLargeDropsTakeOnlyAQuarterOfTheCapacity(t *testing.T) {
 	action := largeAction("node:n1")
 	action.Name = ActionDrop
 	require.InDelta(t, common.bytes/4/100_000, flood(t, action, newTrail(testbed.New(t))), 2)
 }
 
-func TestRefusalsOfOneKindHideNoneOfAnother(t *testing.T) {
+func TestRejectionsOfOneKindHideNoneOfAnother(t *testing.T) {
 	r, now := newRejections(), time.Unix(1e9, 0)
 	recorded := func(actor, action string) bool { ok, _ := r.record(actor, action, now); return ok }
 	for range rejectionsAtOnce {

@@ -232,8 +232,8 @@ func TestReloadAppliesOnlyReloadableSettings(t *testing.T) {
 	require.Len(t, restart, 2)
 }
 
-// The log refuses other sizes when it opens. A server once passed the check and then failed for this reason.
-func TestCheckRefusesSegmentSizesThatTheLogRefuses(t *testing.T) {
+// The log rejects other sizes when it opens. A server once passed the check and then failed for this reason.
+func TestCheckRejectsSegmentSizesThatTheLogRejects(t *testing.T) {
 	for size, good := range map[string]bool{
 		"1MiB": true, "255MiB": true, "262140KiB": true, "256MiB": false, "1GiB": false, "2MB": false, "1020KiB": false, "1026KiB": false,
 	} {

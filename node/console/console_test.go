@@ -81,7 +81,7 @@ func TestASessionHoldsAtEachNodeOfItsClusterForTwelveHours(t *testing.T) {
 	})
 }
 
-func TestTheIssuersAnswerCountsOnlyInTheBrowserThatAskedForIt(t *testing.T) {
+func TestTheIssuersResponseCountsOnlyInTheBrowserThatAskedForIt(t *testing.T) {
 	c := withAPI("ours", emptyResponse)
 	mine, theirs := ask(c, "GET", "sso?next=jobs", ""), ask(c, "GET", "sso", "")
 	at, err := mine.Location()

@@ -210,7 +210,7 @@ func TestANodeWithoutALeaderSaysSoFirstAndStillAsksTheOthers(t *testing.T) {
 	})
 }
 
-func TestAnOldBacklogAloneDoesNotMakeAnEmitterHeld(t *testing.T) {
+func TestAnOldBacklogAloneDoesNotMakeAnEmitterBlocked(t *testing.T) {
 	failed := func(status int) *delivery.Attempt {
 		return &delivery.Attempt{At: time.Unix(1, 0), Status: status, Reason: "failed"}
 	}

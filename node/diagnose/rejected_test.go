@@ -14,7 +14,7 @@ import (
 	"penstock/emit"
 )
 
-func TestRefusedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
+func TestRejectedRequestsOfAllNodesAreOneWarningThatEndsByItself(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
 		registry := prometheus.NewRegistry()
 		rejected := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "penstock_node_rejected_requests_total"}, []string{"channel", "reason"})

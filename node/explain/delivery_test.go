@@ -118,7 +118,7 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 	require.Contains(t, s.delivery("b").Next, "after earlier events, because of order total")
 }
 
-// The log holds an outcome of an old epoch. Explain must ignore it, because the state machine refused it.
+// The log holds an outcome of an old epoch. Explain must ignore it, because the state machine rejected it.
 func TestExplainIgnoresOutcomesOfAnOldEpoch(t *testing.T) {
 	s, old := hooked(t, nil)
 	r := s.Send("orders", "a")

@@ -35,7 +35,7 @@ func TestAdmissionForgetsACallerAfterItsLastRequest(t *testing.T) {
 	require.Empty(t, a.mu.usages)
 }
 
-func TestARequestEntersOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {
+func TestARequestEntersOnlyWithinTheLimitItsQuotaAndTheReserve(t *testing.T) {
 	for _, c := range []struct {
 		others, own int
 		enters      bool
@@ -55,7 +55,7 @@ func TestARequestEntersOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {
 	}
 }
 
-func TestABodyGrowsOnlyWithinTheLimitItsShareAndTheReserve(t *testing.T) {
+func TestABodyGrowsOnlyWithinTheLimitItsQuotaAndTheReserve(t *testing.T) {
 	const limit, reserve = 32 << 20, 1 << 20
 	for _, c := range []struct{ others, own, most int64 }{
 		{limit - 10, 0, 10},

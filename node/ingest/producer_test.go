@@ -81,7 +81,7 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 	}
 }
 
-func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRefuses(t *testing.T) {
+func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRejects(t *testing.T) {
 	s, bed, _ := newService(t)
 	c := orders
 	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullReject}
@@ -118,7 +118,7 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 	require.EqualValues(t, 1, again.Duplicates)
 }
 
-func TestAProposalWithoutAResultIsNotRepeatedAndGivesItsRoomBack(t *testing.T) {
+func TestAProposalWithoutAResultIsNotRetriedAndGivesItsCapacityBack(t *testing.T) {
 	s, bed, ch := newService(t)
 	before := bed.Applied()
 	bed.AfterPropose = func([]byte) error { return errors.New("lost") }
@@ -171,7 +171,7 @@ func TestTheBacklogOfAnyEmitterStopsProducersOnlyAboveItsLimit(t *testing.T) {
 	}
 }
 
-func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRefused(t *testing.T) {
+func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRejected(t *testing.T) {
 	s, bed, _ := newService(t)
 	c := orders
 	c.Types = []string{"t"}

@@ -15,7 +15,7 @@ import (
 	"penstock/wal"
 )
 
-func TestOnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
+func TestOnlyThePoisonOfAChannelAtItsQuotaIsRejected(t *testing.T) {
 	s, bed, _ := newService(t)
 	put := func(name string) fsm.ChannelInfo {
 		return bed.Put(spec.Channel{

@@ -45,7 +45,7 @@ func TestAcceptChecksEventsAgainAfterTheSpecHasChanged(t *testing.T) {
 }
 
 // The parser gave the events their ids under the old spec, so only the producer can start again.
-func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
+func TestAcceptRejectsIfTheSourceOfIDsHasChanged(t *testing.T) {
 	for _, c := range []struct {
 		before, after []string
 		rejected      bool

@@ -66,7 +66,7 @@ func TestAWebhookCommitsOnlyIfASecretOfTheLatestSpecVerifiesIt(t *testing.T) {
 	}
 }
 
-// Some senders never repeat a webhook that got 404.
+// Some senders never retry a webhook that got 404.
 func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, bed, _ := newService(t)
@@ -86,7 +86,7 @@ func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 	})
 }
 
-func TestStrangersShareASlowCatchUpThatNoneOfThemCanCancel(t *testing.T) {
+func TestUnauthenticatedCallersShareASlowCatchUpThatNoneOfThemCanCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shared sharedCatchUp
 		slow := func(ctx context.Context) (uint64, error) { time.Sleep(3 * anonymousCatchUp); return 0, ctx.Err() }

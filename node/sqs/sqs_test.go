@@ -74,7 +74,7 @@ func post(target string) *http.Request {
 	return r
 }
 
-// serve speaks Query if target is empty. It wants a well-formed answer, and no fault of the server.
+// serve speaks Query if target is empty. It wants a well-formed response, and no fault of the server.
 func (e *echo) serve(target, body string, out any) (status int) {
 	var a Response
 	q, err := Decode(post(target), []byte(body))
@@ -119,14 +119,14 @@ func TestBothDialectsGiveTheSameRequest(t *testing.T) {
 	}
 }
 
-func FuzzAnyJSONGetsAWellFormedAnswer(f *testing.F) {
+func FuzzAnyJSONGetsAWellFormedResponse(f *testing.F) {
 	for _, c := range twins {
 		f.Add(c.action, c.json)
 	}
 	f.Fuzz(func(t *testing.T, action, body string) { (&echo{t: t}).serve(action, body, &struct{}{}) })
 }
 
-func FuzzAnyQueryGetsAWellFormedAnswer(f *testing.F) {
+func FuzzAnyQueryGetsAWellFormedResponse(f *testing.F) {
 	for _, c := range twins {
 		f.Add("Action=" + c.action + "&" + c.query)
 	}

@@ -78,9 +78,9 @@ func remember(t *testing.T, m *fsm.Machine, count int) {
 	}
 }
 
-// A checkpoint waits if it does not fit beside the log's share of the disk. The node refuses events before that point.
+// A checkpoint waits if it does not fit beside the log's part of the disk. The node rejects events before that point.
 // The log can still use all remaining space and its reserve. Once the log is closed, the checkpoint may use everything.
-func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
+func TestACheckpointLeavesTheLogItsSpace(t *testing.T) {
 	systems.Only(t)
 	const segment = 4 << 20
 	cfg := alone(t)
@@ -120,7 +120,7 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	require.Greater(t, s.SpaceForState(), free)
 }
 
-func TestDefaultLimitsAreSharesOfTheDisk(t *testing.T) {
+func TestDefaultLimitsAreFractionsOfTheDisk(t *testing.T) {
 	systems.Only(t)
 	cfg := alone(t)
 	onSmallDisk(t, cfg.Node.DataDir, 1000)

@@ -13,7 +13,7 @@ import (
 
 // A hanging probe is not progress. Nor is a state that stalls while commands wait. An idle node makes progress, and so
 // does a lagging node that advances.
-func TestProgressNeedsAnAnswerAndAnAdvancingState(t *testing.T) {
+func TestProgressNeedsAResponseAndAnAdvancingState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s cluster.Status
 		hang := make(chan struct{})

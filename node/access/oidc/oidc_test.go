@@ -31,7 +31,7 @@ func fetched(t *testing.T, issuer *testissuer.Issuer) *Verifier {
 	return v
 }
 
-func TestInvalidTokensAreRefusedWithTheReason(t *testing.T) {
+func TestInvalidTokensAreRejectedWithTheReason(t *testing.T) {
 	issuer := testissuer.Start(t)
 	v, good := fetched(t, issuer), issuer.Login("ada", "platform")
 	id, err := v.Verify(t.Context(), good, "")

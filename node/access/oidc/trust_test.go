@@ -66,7 +66,7 @@ func TestACachedTokenEndsWithItsLifeOrWithTheAgeOfTheKeys(t *testing.T) {
 	}
 }
 
-func TestTheCacheVouchesOnlyForTheWholeToken(t *testing.T) {
+func TestTheCacheConfirmsOnlyTheWholeToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, token := offline(t, time.Hour)
 		_, err := v.Verify(t.Context(), token, "")
@@ -139,7 +139,7 @@ func TestOnlyStrongPublicKeysForSignaturesCount(t *testing.T) {
 	require.Len(t, setOf(t, jose.JSONWebKey{Key: key}, k, k, k, k, k).candidates(jose.Header{}), maxCandidates)
 }
 
-func TestClaimsSayNoMoreThanTheIssuerVouchesFor(t *testing.T) {
+func TestClaimsSayNoMoreThanTheIssuerConfirms(t *testing.T) {
 	longest := strings.Repeat("n", maxClaimName)
 	for payload, want := range map[string]claimSet{
 		`{"email":"a"}`:                               {},
@@ -159,7 +159,7 @@ func TestClaimsSayNoMoreThanTheIssuerVouchesFor(t *testing.T) {
 	}
 }
 
-func TestANodeRefusesAnIssuerThatAnAttackerCouldImitate(t *testing.T) {
+func TestANodeRejectsAnIssuerThatAnAttackerCouldImitate(t *testing.T) {
 	for issuer, valid := range map[string]bool{
 		"https://id.example/realm": true, "http://localhost:1": true, "http://127.0.0.1": true, "http://[::1]:1": true,
 		"http://id.example": false, "http://localhost.evil.example": false, "http://10.0.0.1": false, "ftp://localhost": false,
@@ -178,7 +178,7 @@ func TestANodeRefusesAnIssuerThatAnAttackerCouldImitate(t *testing.T) {
 	}
 }
 
-// answering is a transport that answers every request with this status.
+// responding is a transport that responds to every request with this status.
 type responding int
 
 func (a responding) RoundTrip(*http.Request) (*http.Response, error) {

@@ -87,7 +87,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 }
 
 // A pipelined request is paid for, although it has a credential. Its price therefore shows as a wait once the budget is
-// used up. A client that waits for each answer pays nothing.
+// used up. A client that waits for each response pays nothing.
 func TestPipelinedRequestsTakeTurns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const request, requests = "GET / HTTP/1.1\r\nHost: x\r\n\r\n", 1000

@@ -35,7 +35,7 @@ func readStatus(t *testing.T, c net.Conn) int {
 	return int(line[9]-'0')*100 + int(line[10]-'0')*10 + int(line[11]-'0')
 }
 
-func TestConnectionsNearTheLimitGetARefusal(t *testing.T) {
+func TestConnectionsNearTheLimitGetARejection(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	server := &httptest.Server{Listener: Limit(l, Limits{2, 2, 100, 0}), Config: &http.Server{
@@ -94,7 +94,7 @@ func TestAFullListenerStillCloses(t *testing.T) {
 	require.Empty(t, limited.mu.from)
 }
 
-// One address cannot exceed its share, so other addresses can still connect.
+// One address cannot exceed its quota, so other addresses can still connect.
 func TestOneAddressCannotLockOthersOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -252,7 +252,7 @@ type nowhere struct{}
 func (nowhere) Deliver(context.Context, *emit.Batch) emit.Result { panic("sent") }
 func (nowhere) Close() error                                     { return nil }
 
-// slow is a destination that answers on the test's signal.
+// slow is a destination that responds on the test's signal.
 type slow struct{ asked, response chan struct{} }
 
 func (s slow) Deliver(context.Context, *emit.Batch) emit.Result {
@@ -294,7 +294,7 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	require.Equal(t, emit.ReplayDelivered, (<-replayed)[0].State)
 }
 
-// hanging is a destination that never answers.
+// hanging is a destination that never responds.
 type hanging struct{ asked chan struct{} }
 
 func (h hanging) Deliver(ctx context.Context, _ *emit.Batch) emit.Result {
@@ -305,7 +305,7 @@ func (h hanging) Deliver(ctx context.Context, _ *emit.Batch) emit.Result {
 
 func (hanging) Close() error { return nil }
 
-// An emitter stops within its grace, also while a scheduled replay waits for a destination that does not answer.
+// An emitter stops within its grace, also while a scheduled replay waits for a destination that does not respond.
 func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) {
 	x := newCut(t)
 	x.bury(delivery.Dead, 1, 1)

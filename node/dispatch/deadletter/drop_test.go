@@ -18,8 +18,8 @@ import (
 )
 
 // A process was killed between a record and its outcome. That record is the oldest, and its pending delivery fails
-// again. The full volume must accept the new record, or the emitter is held for ever.
-func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
+// again. The full volume must accept the new record, or the emitter is blocked for ever.
+func TestALeftoverRecordOfAPendingDeliveryFreesSpace(t *testing.T) {
 	x := newCut(t)
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	x.Clock = func() time.Time { return now }
@@ -48,7 +48,7 @@ func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 }
 
 // An earlier owner's leftover can never be committed, because its epoch is over.
-func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
+func TestALeftoverRecordOfAnEarlierEpochFreesSpaceAtOnce(t *testing.T) {
 	x := newCut(t)
 	s := newService(x.Bed)
 	r := x.record(1)

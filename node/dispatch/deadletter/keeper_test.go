@@ -274,7 +274,7 @@ func TestAFormerOwnerKeepsRecordsWhileTheNewOneRebuildsThem(t *testing.T) {
 	}
 }
 
-func TestARefusedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
+func TestARejectedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 	b := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New(), MaxBytes: 64 << 10})

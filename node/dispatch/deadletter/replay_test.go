@@ -19,7 +19,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
+func TestAResponseOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 	w := testbed.New(t)
 	ids := w.DeadLetters("n2", 2)
 	s := newService(w)

@@ -213,7 +213,7 @@ func TestAFailedDeadLetterBlocksItsKeyAlsoIfTheChannelSkips(t *testing.T) {
 	})
 }
 
-func TestAJobRetriesBehindARefusedEventUnlessItsLaneParks(t *testing.T) {
+func TestAJobRetriesBehindARejectedEventUnlessItsLaneParks(t *testing.T) {
 	for _, c := range []struct {
 		order     spec.Order
 		onFailure string

@@ -179,7 +179,7 @@ func (h *harness) finish(delivered, failed, skipped, gone uint64) {
 
 func (h *harness) openLetters() int { return len(h.Machine.DeadLetters("", "", "")) }
 
-// refuse answers every batch that starts at seq with a failure.
+// reject responds to every batch that starts at seq with a failure.
 func (h *harness) reject(seq uint64, failure emit.Result) {
 	h.response = func(c *emit.Batch) emit.Result {
 		if c.First == seq {

@@ -90,7 +90,7 @@ func TestCopyLeavesTheDeadLettersOpen(t *testing.T) {
 	})
 }
 
-func TestRepeatsAfterFailoverHaveTheSameIDs(t *testing.T) {
+func TestRedeliveriesAfterFailoverHaveTheSameIDs(t *testing.T) {
 	for _, newIDs := range []bool{false, true} {
 		inVirtualTime(t, spec.OrderKey, 4, func(t *testing.T, h *harness) {
 			h.finished(400, delivery.Delivered, 200)
@@ -225,7 +225,7 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 	})
 }
 
-func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
+func TestNextOwnerDoesNotRedeliverTheFailedRestOfABatch(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
 		h.finished(8, delivery.Dead, 503)
 		rejected, down := sink.Failure{Class: delivery.ClassPermanent}, true
@@ -243,7 +243,7 @@ func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
 	})
 }
 
-func TestEventsThatASinkHeldBackDoNotOvertakeTheRefusedOne(t *testing.T) {
+func TestEventsThatASinkHeldBackDoNotOvertakeTheRejectedOne(t *testing.T) {
 	inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
 		h.finished(3, delivery.Dead, 503)
 		h.response = func(*emit.Batch) emit.Result {

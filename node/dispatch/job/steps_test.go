@@ -71,7 +71,7 @@ func TestADryRunCountsWhatTheJobThenDoes(t *testing.T) {
 	}
 }
 
-func TestRefusedEventsAreCountedOnceHoweverManyThereAre(t *testing.T) {
+func TestRejectedEventsAreCountedOnceHoweverManyThereAre(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		const n = 2*maxRejected + 1
 		h.finished(n, delivery.Dead, 503)
@@ -175,7 +175,7 @@ func TestAJobSendsNothingBeforeItsOwnerHasCaughtUp(t *testing.T) {
 	})
 }
 
-func TestProgressIsProposedAgainWithoutRepeatingABatch(t *testing.T) {
+func TestProgressIsProposedAgainWithoutRedeliveringABatch(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(20, delivery.Dead, 503)
 		h.start(command.JobStart{}, "e")

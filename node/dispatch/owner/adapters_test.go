@@ -151,7 +151,7 @@ func TestNoTaskStartsInAnEpochThatHasEnded(t *testing.T) {
 	require.False(t, ok)
 }
 
-func TestAChannelOverItsShareLosesOnlyReportsOfFirstFailures(t *testing.T) {
+func TestAChannelOverItsQuotaLosesOnlyReportsOfFirstFailures(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))
 	p := &proposer{deps: depsOf(b), info: owned(b)}

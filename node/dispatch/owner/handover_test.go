@@ -147,7 +147,7 @@ func (p *pair) handOver(to string) {
 
 // A live owner under load finishes and commits its attempts before it hands an emitter over. No event is sent twice,
 // and the two nodes never send at once. Slow attempts are harmless if they end in time.
-func TestAPlannedMoveRepeatsNothing(t *testing.T) {
+func TestAPlannedMoveRedeliversNothing(t *testing.T) {
 	for _, takes := range []time.Duration{30 * time.Millisecond, 4 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			p := pairOf(t, takes, nil)
@@ -179,7 +179,7 @@ func TestAMoveWithoutAHandoverIsSeenByTheReceiver(t *testing.T) {
 	})
 }
 
-// A destination that never answers delays a move for a bounded time. Then the attempts are cut off and repeated.
+// A destination that never responds delays a move for a bounded time. Then the attempts are cut off and retried.
 func TestAPlannedMoveWaitsForABoundedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Hour, nil)
@@ -212,7 +212,7 @@ func TestAPausedEmitterIsHandedOver(t *testing.T) {
 	})
 }
 
-// A stopping node hands its emitters over after its attempts have ended, and repeats nothing.
+// A stopping node hands its emitters over after its attempts have ended, and redelivers nothing.
 func TestStoppingNodeHandsOverItsEmitters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Second, func(d *Deps) {
@@ -400,7 +400,7 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 	})
 }
 
-// The heir disappears while the live owner finishes its attempts. The emitter stays, and nothing is repeated.
+// The heir disappears while the live owner finishes its attempts. The emitter stays, and nothing is redelivered.
 func TestOwnerKeepsItsEpochIfItsHeirIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, 4*time.Second, nil)
@@ -493,7 +493,7 @@ func TestAFormerOwnerDoesNotSendWhatItAnnouncedInItsEpoch(t *testing.T) {
 		c.Semantics = spec.AtMostOnce
 		p.Put(c)
 		waitIdle()
-		p.AfterPropose = func([]byte) error { // the answer to the announcement comes late
+		p.AfterPropose = func([]byte) error { // the response to the announcement comes late
 			time.Sleep(time.Second)
 			return nil
 		}

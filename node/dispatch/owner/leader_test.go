@@ -179,7 +179,7 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 }
 
 // Outcomes that name each position of a large batch can exceed the size limit of a command. Unless they are split, they
-// are refused and proposed again for ever.
+// are rejected and proposed again for ever.
 func TestManyOutcomesAreSplitIntoCommandsThatTheClusterTakes(t *testing.T) {
 	c := &taker{t: t}
 	const events, batches = 10_000, 200

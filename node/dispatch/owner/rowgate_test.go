@@ -46,7 +46,7 @@ func TestDeadLettersAreBoundedBeforeTheyAreCommitted(t *testing.T) {
 	require.Error(t, write(b.Emitter("evil", "out"), 2, 1, nil), "committed letters count too")
 }
 
-func TestFailedAttemptsBeyondAChannelsShareGetNoRow(t *testing.T) {
+func TestFailedAttemptsBeyondAChannelsQuotaGetNoRow(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := twoChannels(b)
 	deps := depsOf(b)

@@ -194,7 +194,7 @@ func TestRunThatEndsByItselfIsRestarted(t *testing.T) {
 	})
 }
 
-// The leader knows of the new epoch before this node does. An attempt made under the old one could only be repeated.
+// The leader knows of the new epoch before this node does. An attempt made under the old one could only cause a duplicate.
 func TestRunOfAStaleEpochIsNotRestarted(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		r := &runs{fail: fmt.Errorf("run: %w", emit.ErrStaleEpoch)}
@@ -284,7 +284,7 @@ func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 	})
 }
 
-// refusingFirst refuses the channel's first event for a minute, and accepts all others.
+// rejectingFirst rejects the channel's first event for a minute, and accepts all others.
 type rejectingFirst struct{ until time.Time }
 
 func (s rejectingFirst) Deliver(_ context.Context, b *emit.Batch) emit.Result {

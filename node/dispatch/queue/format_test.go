@@ -51,7 +51,7 @@ func TestTheFormatsKeepTheirBytes(t *testing.T) {
 	require.True(t, ok && r == receipt)
 }
 
-func TestAChangedHandleAndOneFromBeforeARestoreAreRefused(t *testing.T) {
+func TestAChangedHandleAndOneFromBeforeARestoreAreRejected(t *testing.T) {
 	good := handles.Of(receipt)
 	bad := []string{"", good + "\n", good[1:], newHandles(event.HashKey{1}, [16]byte{9}, ref).Of(receipt), newHandles(event.HashKey{9}, [16]byte{2}, ref).Of(receipt)}
 	for bit := range 8 * len(good) {
@@ -65,7 +65,7 @@ func TestAChangedHandleAndOneFromBeforeARestoreAreRefused(t *testing.T) {
 	}
 }
 
-func FuzzAnAnswerKeepsItsEvents(f *testing.F) {
+func FuzzAResponseKeepsItsEvents(f *testing.F) {
 	f.Add(sample.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if a, err := decodeResult(b); err == nil {
@@ -87,7 +87,7 @@ func TestTheOwnerGetsEveryFieldOfARequest(t *testing.T) {
 	}, nil))
 }
 
-func TestTheOwnerRefusesARequestThatIsCutOrHasAnotherVersion(t *testing.T) {
+func TestTheOwnerRejectsARequestThatIsCutOrHasAnotherVersion(t *testing.T) {
 	good := asked.encode()
 	for n := range len(good) {
 		_, err := decodeRequest(good[:n])

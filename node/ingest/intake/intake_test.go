@@ -32,7 +32,7 @@ func TestASchemaIsCompiledOncePerVersionOfTheSpec(t *testing.T) {
 	require.Empty(t, c.schemas.mu.byChannel)
 }
 
-func TestKeyFromDerivesAKeyOrRefuses(t *testing.T) {
+func TestKeyFromDerivesAKeyOrFails(t *testing.T) {
 	ch := fsm.ChannelInfo{Spec: spec.Channel{Order: spec.OrderKey, OnMissingKey: spec.MissingKeyReject, KeyFrom: []string{"/a", "/b"}}}
 	own, subject, full := record(`{}`), record(`{}`), record(`{"a":1,"b":2}`)
 	own.SetKey("mine")
@@ -93,7 +93,7 @@ func TestPlainChannelsAreCheckedWithoutAllocations(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(10, func() { _, _, _ = c.Check(t.Context(), fsm.ChannelInfo{}, events, FollowSpec) }))
 }
 
-func TestAProducersInvalidEventIsRefusedOrKeptAsItsChannelSays(t *testing.T) {
+func TestAProducersInvalidEventIsRejectedOrKeptAsItsChannelSays(t *testing.T) {
 	const valid, kept = "", "kept"
 	serverID := func(e *event.Event) { e.ServerID = true }
 	otherType := func(e *event.Event) { e.Type = "t2" }
@@ -104,7 +104,7 @@ func TestAProducersInvalidEventIsRefusedOrKeptAsItsChannelSays(t *testing.T) {
 	for name, c := range map[string]struct {
 		spec  spec.Channel
 		spoil func(*event.Event)
-		want  string // or the field of the refusal
+		want  string // or the field of the rejection
 	}{
 		"another type":                {spec.Channel{Types: types}, otherType, "type"},
 		"another type, poison":        {spec.Channel{Types: types, OnInvalid: "poison"}, otherType, kept},

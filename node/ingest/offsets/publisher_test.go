@@ -161,7 +161,7 @@ func TestADeposedLeaderChangesNothingAndRaisesNoAlarm(t *testing.T) {
 	})
 }
 
-func TestAWriteWithALostAnswerIsUndoneWhenItsOffsetGoes(t *testing.T) {
+func TestAWriteWithALostResponseIsUndoneWhenItsOffsetGoes(t *testing.T) {
 	published(t, func(t *testing.T, table *memoryTable, l *leader) {
 		table.loseResponse = true
 		l.apply(11, at{"p": 1, "q": 1, "r": 9}).run(1)
@@ -282,7 +282,7 @@ func TestAnOffsetThatReturnsIsWrittenAgain(t *testing.T) {
 	}
 }
 
-func TestALeaderRepeatsAFailedWriteOfTheProgressAlone(t *testing.T) {
+func TestALeaderRetriesAFailedWriteOfTheProgressAlone(t *testing.T) {
 	published(t, func(t *testing.T, table *memoryTable, l *leader) {
 		table.limit = table.puts + 1
 		require.Error(t, l.apply(11, at{"p": 2, "q": 1}).run(1).failure)

@@ -176,7 +176,7 @@ func batchOf(events ...*pluginv1.Event) *pluginv1.SourceBatch {
 	return b
 }
 
-func TestFailureOfAnyStepNeitherLosesNorRepeatsARecord(t *testing.T) {
+func TestFailureOfAnyStepNeitherLosesNorDuplicatesARecord(t *testing.T) {
 	for step, restarts := range map[string]uint64{"open": 2, "read": 2, "ack": 2, "encode": 0, "propose": 0, "response": 0} {
 		withRig(t, func(r *rig) {
 			r.at(step, 2, broken)
@@ -303,7 +303,7 @@ func TestRecordWithAHugeKeyIsPoisonAndDoesNotStopTheSource(t *testing.T) {
 	require.Contains(t, kept, event.ExtensionInvalid)
 }
 
-func TestNonsenseFromAPluginIsRefused(t *testing.T) {
+func TestNonsenseFromAPluginIsRejected(t *testing.T) {
 	limits := event.Limits{Events: 2}.WithDefaults()
 	large := &pluginv1.Event{Id: "1", Data: make([]byte, batchBytes)}
 	extension := func(kind pluginv1.ExtensionKind) *pluginv1.SourceBatch {

@@ -18,7 +18,7 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-// script is a plugin that gives its answers once, and then waits.
+// script is a plugin that gives its responses once, and then waits.
 type script struct {
 	*rig
 	responses []*pluginv1.SourceBatch
@@ -95,7 +95,7 @@ func TestANewProcessResumesAtTheLastCheckpointAndAllOffsets(t *testing.T) {
 	})
 }
 
-func TestOnlyAnEmptyAnswerMakesTheReaderPause(t *testing.T) {
+func TestOnlyAnEmptyResponseMakesTheReaderPause(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.play(record("a"), record("b"), record("c"))
 		require.EqualValues(r.t, 3, r.run(idlePause / 2)[0].Accepted)

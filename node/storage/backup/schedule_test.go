@@ -93,7 +93,7 @@ func TestRecentBackupsSurviveAClockThatWasSetBack(t *testing.T) {
 	require.Equal(t, []string{"n1-19700101T000002Z.backup", "n1-19700101T000003Z.backup", "n1-20990101T000000Z.backup"}, namesIn(t, d.fs))
 }
 
-func TestScheduledBackupLeavesRoomForTheLog(t *testing.T) {
+func TestScheduledBackupLeavesSpaceForTheLog(t *testing.T) {
 	disk := diskWith(t)
 	disk.SetCapacity(1 << 20)
 	d := directory{fs: disk, path: "/d", prefix: "n1-", keep: 1, minFree: 1<<20 - 100}

@@ -83,7 +83,7 @@ func (hurtLog) DeleteRange(_, _ uint64) error { return nil }
 func (l hurtLog) Damage() []replica.LogDamage { return l.damage }
 func (l hurtLog) Recovered() (uint64, bool)   { return 0, l.short }
 
-func TestAStandbyRefusesACacheThatHasLostAnything(t *testing.T) {
+func TestAStandbyRejectsACacheThatHasLostAnything(t *testing.T) {
 	for _, log := range []hurtLog{{short: true}, {damage: []replica.LogDamage{{First: 1, OpenEnd: true}}}} {
 		_, err := OpenCache(log, &countingState{})
 		require.Error(t, err, "%+v", log)

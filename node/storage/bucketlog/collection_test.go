@@ -11,7 +11,7 @@ import (
 	"penstock/wal/bucket"
 )
 
-func TestAHolderUploadsASnapshotOnlyWhenItIsReadyAndHasAReason(t *testing.T) {
+func TestAnActiveNodeUploadsASnapshotOnlyWhenItIsReadyAndHasAReason(t *testing.T) {
 	for name, c := range map[string]struct {
 		status  cluster.Status
 		mayFree time.Duration

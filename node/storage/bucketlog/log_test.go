@@ -92,7 +92,7 @@ func TestTheLastEntryIsAcknowledgedOnlyWhenItIsInTheBucket(t *testing.T) {
 	}
 }
 
-func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
+func TestAnActiveNodeGrantsNoLeaseThatOutlastsItsBucketLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &memStore{}
 		l := newActiveNode(t, store)
@@ -108,7 +108,7 @@ func TestAHolderGrantsNoLeaseThatOutlastsItsTenure(t *testing.T) {
 	})
 }
 
-func TestAHolderWhoseWriterHasEndedAdmitsNothing(t *testing.T) {
+func TestAnActiveNodeWhoseWriterHasEndedAdmitsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newActiveNode(t, &memStore{})
 		l.Writer.Close()
@@ -117,7 +117,7 @@ func TestAHolderWhoseWriterHasEndedAdmitsNothing(t *testing.T) {
 	})
 }
 
-func TestAStandbyGetsEachEntryOfABatchAsTheHolderStoredIt(t *testing.T) {
+func TestAStandbyGetsEachEntryOfABatchAsTheActiveNodeStoredIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &memStore{}
 		l := newActiveNode(t, store)

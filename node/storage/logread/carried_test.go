@@ -14,7 +14,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// Two channels share entries, so their carried runs have the same numbers, and repeats leave gaps in the positions.
+// Two channels share entries, so their carried runs have the same numbers, and duplicates leave gaps in the positions.
 func TestAReaderFindsEachCarriedEventAsItWasFromAnyStart(t *testing.T) {
 	b := testbed.New(t)
 	channels := []uint64{b.Put(stuck("one")).Index, b.Put(stuck("two")).Index}

@@ -44,7 +44,7 @@ func TestScanShowsOnlyAcceptedEvents(t *testing.T) {
 	changed.Retention.Keep = spec.Duration(2 * time.Minute)
 	b.Put(changed)
 
-	// One entry with four requests: two events, one of another channel, one refused whole, one with a repeated id.
+	// One entry with four requests: two events, one of another channel, one rejected whole, one with a duplicate id.
 	index, results := b.Commit(b.Request("orders", "a", "b"), b.Request("other", "x"), stale, b.Request("orders", "c", "a", "d"))
 	rejected, err := command.DecodeRequestResult(results[2])
 	require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// Two channels share entries, so their carried runs have the same numbers, and repeats leave gaps in the positions.
+// Two channels share entries, so their carried runs have the same numbers, and duplicates leave gaps in the positions.
 func TestTheLeaderCarriesEachEventWithItsNumberPositionAndStamp(t *testing.T) {
 	b := testbed.New(t)
 	channels := []uint64{b.Put(channel("one", time.Second, 2)).Index, b.Put(channel("two", time.Second, 2)).Index}

@@ -13,7 +13,7 @@ import (
 	"penstock/wal"
 )
 
-func TestABacklogLeavesALapItsSegments(t *testing.T) {
+func TestABacklogLeavesAPassItsSegments(t *testing.T) {
 	b := testbed.New(t)
 	evil := b.Put(channel("evil", time.Hour, 1))
 	b.Send("evil", make([]string, 1000)...)
@@ -28,7 +28,7 @@ func TestABacklogLeavesALapItsSegments(t *testing.T) {
 	}
 }
 
-// The copies of one step need room, so it must not take 64 large events at once.
+// The copies of one step need space, so it must not take 64 large events at once.
 func TestAStepThroughLargeEventsIsShort(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("evil", time.Hour, 1))
@@ -42,8 +42,8 @@ func TestAStepThroughLargeEventsIsShort(t *testing.T) {
 	require.EqualValues(t, 4, step[0].Last)
 }
 
-// A channel that wrote during a lap may be refused at its end. Then the log does not grow.
-func TestALapFollowsWhileDeliveredEventsFillTheLastRoom(t *testing.T) {
+// A channel that wrote during a pass may be rejected at its end. Then the log does not grow.
+func TestAPassFollowsWhileDeliveredEventsFillTheLastSpace(t *testing.T) {
 	l := newSmallLog(t)
 	l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))

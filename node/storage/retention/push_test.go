@@ -65,8 +65,8 @@ func (l boundLog) Stats() wal.Stats {
 	return s
 }
 
-// While events are refused and all are delivered, no new entries arrive. Raft keeps the last entries. A few large ones
-// once held the log at its bound, so events were refused for ever.
+// While events are rejected and all are delivered, no new entries arrive. Raft keeps the last entries. A few large ones
+// once held the log at its bound, so events were rejected for ever.
 func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
 	b, log := testbed.NewOnWAL(t)
 	b.Put(channel("c", 1, 1))

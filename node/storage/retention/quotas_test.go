@@ -40,7 +40,7 @@ func newSmallLog(t *testing.T) *smallLog {
 	return l
 }
 
-// offer sends 64 events that do not compress, about 32 KiB in all, unless ingest would refuse them.
+// offer sends 64 events that do not compress, about 32 KiB in all, unless ingest would reject them.
 func (l *smallLog) offer(name string) error {
 	ch, _ := l.Bed.Machine.Channel(name)
 	if s := l.log.Stats(); s.RetainedBytes >= s.MaxBytes {
@@ -65,7 +65,7 @@ func (l *smallLog) fill(name string) (err error) {
 	return err
 }
 
-func TestBacklogsLeaveRoomInTheLogForAnotherChannel(t *testing.T) {
+func TestBacklogsLeaveSpaceInTheLogForAnotherChannel(t *testing.T) {
 	l := newSmallLog(t)
 	for _, name := range []string{"evil", "evil2", "evil3", "honest"} {
 		l.Put(channel(name, time.Hour, 1))
@@ -98,7 +98,7 @@ func TestDeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 	require.Equal(t, before, shown(t, l.Bed, evil.Index))
 }
 
-func TestLargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
+func TestLargeFailingEventsAmongSmallOnesLeaveSpaceInTheLog(t *testing.T) {
 	l := newSmallLog(t)
 	evil := l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))
@@ -115,7 +115,7 @@ func TestLargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
 	}
 }
 
-func TestTheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
+func TestTheLastSpaceInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := channel("evil", time.Hour, 1), channel("honest", time.Hour, 1)
 	evil.Emitters = nil // nothing is pending, so only retention.keep holds the log
@@ -128,7 +128,7 @@ func TestTheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	require.NoError(t, CheckQuota(b.Machine, s, quiet, Demand{Bytes: 100}))
 }
 
-func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
+func TestAChannelAtItsQuotaOfTheCarriedRangesIsRejected(t *testing.T) {
 	systems.Only(t)
 	const n = 1 << 16
 	b := testbed.New(t)
@@ -147,7 +147,7 @@ func TestAChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 	require.NoError(t, CheckQuota(b.Machine, spacious, honest, Demand{}))
 }
 
-func TestDropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
+func TestDropOldestTakesTheLargestChannelsLettersFirst(t *testing.T) {
 	for cause, limit := range map[string]func(*LogKeeper, *bedLog){
 		"the log is full":              func(_ *LogKeeper, l *bedLog) { l.stats.MaxBytes = l.stats.RetainedBytes / 3 * 4 },
 		"dead_letter.max_open reached": func(k *LogKeeper, _ *bedLog) { k.MaxOpen = 1000 },
@@ -179,7 +179,7 @@ func TestDropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
 	}
 }
 
-func TestDropOldestMakesOnlyTheLargestHolderGiveUpDeliveries(t *testing.T) {
+func TestDropOldestMakesOnlyTheLargestChannelGiveUpDeliveries(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("honest", 1, 1))
 	b.Put(channel("evil", 1, 1))

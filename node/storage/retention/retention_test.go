@@ -114,7 +114,7 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 	stuck := b.Put(channel("stuck", 1, 3))
 	e := b.Own(b.Emitter("stuck", "out"), "n1")
 	var at []event.Position
-	for i := range 20 { // a repeated id in each entry: ordinals have gaps
+	for i := range 20 { // a duplicate id in each entry: ordinals have gaps
 		res := b.Send("stuck", fmt.Sprint("a", i), fmt.Sprint("a", i), fmt.Sprint("b", i))
 		at = append(at, event.Position{Index: res.Index}, event.Position{Index: res.Index, Ordinal: 2})
 	}
@@ -262,7 +262,7 @@ func TestCarryIsSkippedWhenItFreesTooLittle(t *testing.T) {
 }
 
 // Carrying is limited per second. The remainder waits for the next second.
-func TestCarryKeepsToItsShare(t *testing.T) {
+func TestCarryKeepsToItsQuota(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
 	b.Put(channel("stuck", 1, 1))

@@ -149,7 +149,7 @@ func TestSpansReachACollectorOverBothProtocols(t *testing.T) {
 	}
 }
 
-// exporter answers each export with the result of its function.
+// exporter responds to each export with the result of its function.
 type exporter func(context.Context) error
 
 func (e exporter) ExportSpans(ctx context.Context, _ []sdk.ReadOnlySpan) error { return e(ctx) }

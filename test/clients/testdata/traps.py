@@ -79,7 +79,7 @@ class Traps(unittest.TestCase):
         empty = Event("t", 1, key="", subject="", schema="", content_type="")
         self.assertEqual(encode(Event("t", 1), "a", "/s"), encode(empty, "a", "/s"))
 
-    def test_a_fork_refuses_events_and_leaves_the_parent_working(self):
+    def test_a_fork_rejects_events_and_leaves_the_parent_working(self):
         with producer() as p:
             p.send(Event("t"))
             if (child := os.fork()) == 0:

@@ -107,7 +107,7 @@ func TestTheLayoutAndTheFenceHoldOnDynalite(t *testing.T) {
 	t.Run("race", TestRacingLeadersLeaveTheNewestValue)
 }
 
-func TestATableWithOtherKeysIsRefused(t *testing.T) {
+func TestATableWithOtherKeysIsRejected(t *testing.T) {
 	systems.Only(t)
 	for _, keys := range [][]string{{"pk S"}, {"sk S"}, {"pk S", "sk N"}, {"pk S", "id S"}} {
 		table := open(t, testtable.StartWithKeys(t, keys...), "prod")
@@ -152,7 +152,7 @@ func TestLongNamesThatDifferOnlyAtTheirEndAreTwoItems(t *testing.T) {
 	require.NotEqual(t, encode("prod", a, time.Time{})["sk"], encode("prod", b, time.Time{})["sk"])
 }
 
-func TestAnItemWithAnyDamagedPartIsRefused(t *testing.T) {
+func TestAnItemWithAnyDamagedPartIsRejected(t *testing.T) {
 	for _, name := range []string{"pk", "sk", "generation", "commit_index", "stamp", "payload"} {
 		a := encode("prod", itemOf("c", 1, 2, 3), time.Time{})
 		a[name] = text("x")
