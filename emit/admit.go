@@ -43,11 +43,7 @@ func (r *runner) windowFull() bool { return r.beyond(max(r.reader.after+1, r.ahe
 // beyond reports whether an outcome starting at seq is outside the state machine's window. Proposing it would
 // deadlock, because the whole proposal is rejected, including any outcome that advances the window.
 func (r *runner) beyond(seq uint64) bool {
-	distance := seq - r.oldest(seq)
-	if distance >= r.window {
-		r.window = r.cfg.Window()
-	}
-	return distance >= r.window
+	return seq-r.oldest(seq) >= r.cfg.Window
 }
 
 // oldest returns the start of the oldest unresolved batch that was read, or seq if that is lower.

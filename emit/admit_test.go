@@ -47,7 +47,7 @@ func TestAnEmitterReadsAheadOnlyAsFarAsItCanUse(t *testing.T) {
 		"few slots":                 {func(*runner) {}, 32, 32},
 		"many slots":                {func(r *runner) { r.slots.size = 20 }, 40, 40},
 		"little memory":             {func(r *runner) { r.memory.limit = 10_000 }, 10, 10},
-		"a small window":            {func(r *runner) { r.cfg.Window = func() uint64 { return 5 } }, 5, 5},
+		"a small window":            {func(r *runner) { r.cfg.Window = 5 }, 5, 5},
 		"few may wait":              {func(r *runner) { r.cfg.MaxWaiting = 7 }, 7, 7},
 		"a volume that fails":       {func(r *runner) { r.letters.blocked = true }, 0, 0},
 		"a volume that lags":        {func(r *runner) { r.letters.queued = make([]unwrittenLetter, 64) }, 0, 0},
@@ -76,7 +76,7 @@ func TestAPluginGetsABatchOnlyIfEachOfItsEventsIsInTheWindow(t *testing.T) {
 	for plugin, want := range map[bool]int{false: 2, true: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			w, cfg := newHarness(t), config()
-			cfg.Window = func() uint64 { return 5 }
+			cfg.Window = 5
 			if plugin {
 				cfg.Emitter.Kind = spec.KindPlugin
 			}

@@ -29,9 +29,8 @@ type Config struct {
 	// Moved, if set, reports whether Epoch has ended in this node's state. No attempt begins after that.
 	Moved func() bool
 
-	// Window returns how many deliveries Run may read beyond the oldest unresolved one. The result never
-	// shrinks. Default: no limit.
-	Window func() uint64
+	// Window is how many deliveries Run may read beyond the oldest unresolved one. Default: no limit.
+	Window uint64
 	// MaxWaiting limits the unresolved batches that Run tracks, unless most of them wait because of failures. Then
 	// only Deps.Capacity limits them. Default 65,536.
 	MaxWaiting int
@@ -97,8 +96,8 @@ type epochLease struct {
 func (l epochLease) Valid() bool { return l.node.Valid() && (l.moved == nil || !l.moved()) }
 
 func (c Config) withDefaults() Config {
-	if c.Window == nil {
-		c.Window = func() uint64 { return math.MaxUint64 }
+	if c.Window == 0 {
+		c.Window = math.MaxUint64
 	}
 	if c.MaxWaiting == 0 {
 		c.MaxWaiting = 65_536

@@ -115,7 +115,7 @@ func TestTheWindowIsAskedForTheLastOutcomeOfABatch(t *testing.T) {
 		require.Equal(t, want, lastRangeStart(deliveries))
 	}
 	r := newHarness(t).idleRunner(config())
-	r.cfg.Window = func() uint64 { return 10 }
+	r.cfg.Window = 10
 	r.track(&Batch{First: 8, Last: 8}, []Delivery{{Seq: 8}})
 	require.Equal(t, []bool{false, true}, []bool{r.beyond(17), r.beyond(18)})
 	r.track(&Batch{First: 5, Last: 5}, []Delivery{{Seq: 5}})

@@ -86,7 +86,7 @@ func TestWindowBoundsTheReadAhead(t *testing.T) {
 			return Result{OK: true}
 		}
 		cfg := config()
-		cfg.Window = func() uint64 { return 50 }
+		cfg.Window = 50
 		for range 200 {
 			w.add(1)
 		}
@@ -142,7 +142,7 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 				}
 				before(w)
 				cfg := config()
-				cfg.Window = func() uint64 { return window }
+				cfg.Window = window
 				stop := w.start(cfg)
 				time.Sleep(5 * time.Minute)
 				noError(t, stop)

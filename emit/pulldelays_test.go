@@ -88,7 +88,7 @@ func TestADelayedEventCountsAsTheOldestAndHoldsTheWindow(t *testing.T) {
 			t.Helper()
 			require.Equal(t, second*time.Second, q.status().Oldest.Sub(q.began))
 		}
-		q.cfg.Window = func() uint64 { return 4 }
+		q.cfg.Window = 4
 		q.run()
 		for _, seconds := range []int{10, 50, 30, 40, 0, 0} {
 			q.put(1, queueDelay(seconds))

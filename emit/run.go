@@ -67,7 +67,6 @@ type runner struct {
 	reservation reservation
 	spill       spill
 	delays      delays
-	window      uint64 // the last result of Config.Window
 	ahead       uint64 // the window must reach this sequence number before reading resumes
 
 	// their order

@@ -121,7 +121,7 @@ func TestAnEmitterRunsWithThePromisesOfItsChannel(t *testing.T) {
 	e := owned(b)
 	cfg := runConfig(e, depsOf(b))
 	require.Equal(t, []any{c.Semantics, c.Order, "skip", e.Spec, e.EmitterRef, e.Epoch, "n1", uint64(fsm.Window)},
-		[]any{cfg.Semantics, cfg.Order, cfg.OnKeyFailure, cfg.Emitter, cfg.EmitterRef, cfg.Epoch, cfg.Node, cfg.Window()})
+		[]any{cfg.Semantics, cfg.Order, cfg.OnKeyFailure, cfg.Emitter, cfg.EmitterRef, cfg.Epoch, cfg.Node, cfg.Window})
 	b.Send("orders", "a", "b", "c")
 	b.Report(e, delivered(1, 1), delivered(3, 3))
 	require.False(t, cfg.Resolved(1, 3))

@@ -370,7 +370,7 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 		Emitter: info.Spec, Semantics: info.Semantics, Order: info.Order, OnKeyFailure: info.OnKeyFailure,
 		Node: deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
 		Moved:    func() bool { return moved(deps.Machine, info.EmitterRef, info.Epoch) },
-		Window:   func() uint64 { return fsm.Window },
+		Window:   fsm.Window,
 		Resolved: func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
 		Pending:  func() uint64 { return pending(deps.Machine, info) },
 		Overfull: func() bool { return overfull(deps, info.EmitterRef) },
