@@ -6,7 +6,8 @@
 set -uo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
-report=("$PWD/bin/report" "$(mktemp)")
+results=$(mktemp)
+report=("$PWD/bin/report" "$results")
 
 suites=()
 while [ $# -gt 0 ] && [ "$1" != -- ]; do
@@ -16,7 +17,16 @@ done
 flags=("${@:2}")
 
 # go_test ARGUMENT... The flags come last, so that they override those of a suite.
-go_test() { "${report[@]}" "$go" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"}; }
+go_test() {
+	local before
+	before=$(wc -l <"$results")
+	"${report[@]}" "$go" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"} || return
+	# Some suites select tests by name, and must notice if one is renamed.
+	if [ ${#flags[@]} = 0 ] && [ "$(wc -l <"$results")" = "$before" ]; then
+		echo "FAILED: no test matches: go test $*" >>"$results"
+		return 1
+	fi
+}
 
 # The race detector needs a second copy of every library. The largest are not optimized, so that they compile faster.
 race_flags=(-race)
@@ -26,8 +36,8 @@ done
 # By default, every binary with the race detector sleeps for a second before it exits.
 export GORACE=${GORACE:-atexit_sleep_ms=50}
 
-# with_tests PATTERN... lists the packages that have tests.
-with_tests() { "$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@"; }
+# with_tests PATTERN... lists the packages that have tests, and those that are broken, so that go test reports them.
+with_tests() { "$go" list -e -f '{{if or .TestGoFiles .XTestGoFiles .Error}}{{.ImportPath}}{{end}}' "$@"; }
 
 # One more than there are cores, because some tests wait.
 jobs=$(($(getconf _NPROCESSORS_ONLN) + 1))
