@@ -13,7 +13,7 @@ import (
 	"penstock/node/config"
 )
 
-// A node gossips that it allows the feature levels featureMin to featureMax.
+// A node tells its peers that it allows the feature levels featureMin to featureMax.
 const featureMin = 1
 
 // featureMax applies the operator's hold. To its peers a held node looks like an older version, so one such node

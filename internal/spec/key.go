@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// The values of on_missing_key. A stored spec without the field predates it, and behaves as unordered.
+// The values of on_missing_key.
 const (
 	MissingKeyReject    = "reject"
 	MissingKeyUnordered = "unordered"

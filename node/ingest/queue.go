@@ -80,11 +80,14 @@ func (s *Service) enqueue(ctx context.Context, ch fsm.ChannelInfo, events []even
 	})
 }
 
-// Copy implements queue.Deps.Append.
+// Copy implements queue.Deps.Append. A failure is not counted, because the emitter retries it every second.
 func (s *Service) Copy(ctx context.Context, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
 	r, err := s.enqueue(ctx, ch, copies, intake.Unchecked)
-	s.events.count(len(copies), &r.RequestResult, err)
-	return r.Position(0), err
+	if err != nil {
+		return event.Position{}, err
+	}
+	s.events.count(len(copies), &r.RequestResult, nil)
+	return r.Position(0), nil
 }
 
 // Position returns that of the i-th event, or that of the original if the event is a duplicate.

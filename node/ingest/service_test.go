@@ -102,3 +102,10 @@ func TestAFullDedupWindowNamesItsBound(t *testing.T) {
 	ch.Spec.Dedup.MaxKeys = 0
 	require.ErrorContains(t, dedupFull(ch), "penstock cluster dedup-bound")
 }
+
+func TestAFailedRedriveCountsNoRejectedEvent(t *testing.T) {
+	s, _, withoutQueue := newService(t)
+	_, err := s.Copy(t.Context(), withoutQueue, oneEvent)
+	require.Equal(t, NoChannel, ReasonOf(err), err)
+	require.Zero(t, testutil.ToFloat64(s.events.rejected))
+}
