@@ -31,7 +31,7 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 			err := join()
 			require.Error(t, err)
 			return strings.Contains(err.Error(), "allows at most 2")
-		}, "n4 is refused for its level")
+		}, "n4 is rejected for its level")
 
 		n4.stop()
 		n4.cfg.FeatureMax = 3

@@ -186,7 +186,7 @@ func TestStartingNodeWaitsForAnAnswerFromItsKnownAddress(t *testing.T) {
 		ln := bubble.Listen(t, before)
 		moved.cfg.GossipAddr = bubble.FreeAddr(t)
 		moved.start()
-		eventually(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "an answer from "+before) }, "it waits")
+		eventually(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "a response from "+before) }, "it waits")
 		require.EqualValues(t, 1, moved.c.Status().Incarnation, "and has not appeared")
 		require.NoError(t, ln.Close())
 		commit(t, "y", nodes...)

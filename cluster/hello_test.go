@@ -33,7 +33,7 @@ func TestRaftStartsOnlyWhenAMajorityOfTheNewestVotersHasAnswered(t *testing.T) {
 		"three of four":         {[]helloAnswer{n2, n3}, true},
 		"half":                  {[]helloAnswer{n2}, false},
 		"one at two addresses":  {[]helloAnswer{n2, n2}, false},
-		"a refused answer":      {[]helloAnswer{n2, n3.refused()}, false},
+		"a rejected response":   {[]helloAnswer{n2, n3.refused()}, false},
 		"a node without a vote": {[]helloAnswer{n2, says("n5", 5, four...)}, false},
 		"a new disk":            {[]helloAnswer{n2, says("n3@new", 5, four...)}, false},
 		"older, fewer voters":   {[]helloAnswer{says("n2", 4, "n1", "n2")}, false},
@@ -54,7 +54,7 @@ func TestANodeBelievesItsRemovalOnlyFromAMajorityThatHasCommittedIt(t *testing.T
 	}{
 		"three of four":        {[]helloAnswer{n2, n3, n4}, true},
 		"one at two addresses": {[]helloAnswer{n2, n3, n3}, false},
-		"a refused answer":     {[]helloAnswer{n2, n3, n4.refused()}, false},
+		"a rejected response":  {[]helloAnswer{n2, n3, n4.refused()}, false},
 		"one is behind":        {[]helloAnswer{n2, n3, says("n4", 5, rest...)}, false},
 		"a new disk":           {[]helloAnswer{n2, n3, says("n4@new", 6, rest...)}, false},
 		"before its join":      {[]helloAnswer{says("n2", 4, "n2")}, false},

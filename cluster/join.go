@@ -84,7 +84,7 @@ func (j *joiner) round(ctx context.Context) error {
 		return err
 	}
 	if busy := j.silentAddress(answers); busy != "" && time.Since(j.opened) < busyPatience {
-		j.life.waitingFor("an answer from " + busy + ", this node's previous address")
+		j.life.waitingFor("a response from " + busy + ", this node's previous address")
 		return nil
 	}
 	if !j.claimed && ours.HasState && len(peersWithState(ours, answers)) == 0 && quorumMissing(ours, answers) != "" {
@@ -233,7 +233,7 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 			case j.mayRenew() && a.You.VoterID() == ours.Self.VoterID():
 				j.outdated = fmt.Sprintf("node %s says: %s", a.Self.ID, a.Unlike)
 			default:
-				refused = fmt.Errorf("refused by node %s: %w; bring the node back under a new id; %s",
+				refused = fmt.Errorf("rejected by node %s: %w; bring the node back under a new id; %s",
 					a.Self.ID, datadir.Wiped("%s", a.Unlike), datadir.KeepName)
 				continue
 			}
@@ -368,5 +368,5 @@ func quorumMissing(ours *hello, answers []helloAnswer) string {
 	if have >= len(voters)/2+1 {
 		return ""
 	}
-	return fmt.Sprintf("a majority of the voters %v, %d answered: %s", voters, have, strings.Join(silent, "; "))
+	return fmt.Sprintf("a majority of the voters %v, %d responded: %s", voters, have, strings.Join(silent, "; "))
 }

@@ -27,7 +27,7 @@ func TestLeaseLapsesAndComesBack(t *testing.T) {
 		time.Sleep(200 * time.Millisecond)
 		require.False(t, l.Valid())
 		<-lost
-		require.False(t, l.extend(time.Now()), "an answer that came too late renews nothing")
+		require.False(t, l.extend(time.Now()), "a response that came too late renews nothing")
 		require.True(t, l.extend(time.Now().Add(time.Second)))
 		require.NotEqual(t, lost, l.Lost())
 		l.drop()

@@ -176,7 +176,7 @@ func encodeChange(err error) []byte {
 func decodeChange(b []byte) error {
 	switch {
 	case len(b) == 0 || int(b[0]) >= len(changeErrors):
-		return fmt.Errorf("%w: answer to a member change of %d bytes", peer.ErrFrame, len(b))
+		return fmt.Errorf("%w: response to a member change of %d bytes", peer.ErrFrame, len(b))
 	case b[0] == 0:
 		return nil
 	}

@@ -93,7 +93,7 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		others := otherNodes(nodes, leader)
 		for _, n := range others {
-			eventually(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it answers")
+			eventually(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it responds")
 		}
 		refused := func(err error, why string) {
 			t.Helper()

@@ -247,7 +247,7 @@ func (r *refusalLog) first(key string, now time.Time) bool {
 func (n *network) refuse(reason, peer, why string) error {
 	n.metrics.refused.WithLabelValues(reason).Inc()
 	if n.refusals.first(reason+" "+peer, time.Now()) {
-		n.logger.Error("a node is refused", "reason", reason, "peer", peer, "why", why)
+		n.logger.Error("a node is rejected", "reason", reason, "peer", peer, "why", why)
 	}
 	return errors.New(why)
 }

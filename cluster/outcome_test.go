@@ -45,16 +45,16 @@ func TestEachFailureOfForwardingHasItsOutcome(t *testing.T) {
 		outcome Outcome
 		reason  Reason
 	}{
-		"not dialled":               {peer.CallError{Err: errors.New("connection refused")}, NotCommitted, ReasonNoLeader},
-		"deadline before sending":   {peer.CallError{Err: context.DeadlineExceeded}, NotCommitted, ReasonNoLeader},
-		"refused as busy":           {peer.CallError{Err: peer.ErrBusy}, NotCommitted, ReasonOverloaded},
-		"too large for a frame":     {peer.CallError{Err: fmt.Errorf("%w: body", peer.ErrFrame)}, NotCommitted, ReasonTooLarge},
-		"lost after the send":       {peer.CallError{Started: true, Err: peer.ErrConnClosed}, Unknown, ReasonConnection},
-		"a bad frame as the answer": {peer.CallError{Started: true, Err: peer.ErrFrame}, Unknown, ReasonConnection},
-		"busy after the send":       {peer.CallError{Started: true, Err: peer.ErrBusy}, Unknown, ReasonConnection},
-		"deadline after the send":   {peer.CallError{Started: true, Err: context.DeadlineExceeded}, Unknown, ReasonDeadline},
-		"cancelled after":           {peer.CallError{Started: true, Err: context.Canceled}, Unknown, ReasonDeadline},
-		"failed over there":         {peer.CallError{Started: true, Remote: true, Err: errors.New("x")}, Unknown, ReasonInternal},
+		"not dialled":                 {peer.CallError{Err: errors.New("connection refused")}, NotCommitted, ReasonNoLeader},
+		"deadline before sending":     {peer.CallError{Err: context.DeadlineExceeded}, NotCommitted, ReasonNoLeader},
+		"rejected as busy":            {peer.CallError{Err: peer.ErrBusy}, NotCommitted, ReasonOverloaded},
+		"too large for a frame":       {peer.CallError{Err: fmt.Errorf("%w: body", peer.ErrFrame)}, NotCommitted, ReasonTooLarge},
+		"lost after the send":         {peer.CallError{Started: true, Err: peer.ErrConnClosed}, Unknown, ReasonConnection},
+		"a bad frame as the response": {peer.CallError{Started: true, Err: peer.ErrFrame}, Unknown, ReasonConnection},
+		"busy after the send":         {peer.CallError{Started: true, Err: peer.ErrBusy}, Unknown, ReasonConnection},
+		"deadline after the send":     {peer.CallError{Started: true, Err: context.DeadlineExceeded}, Unknown, ReasonDeadline},
+		"cancelled after":             {peer.CallError{Started: true, Err: context.Canceled}, Unknown, ReasonDeadline},
+		"failed over there":           {peer.CallError{Started: true, Remote: true, Err: errors.New("x")}, Unknown, ReasonInternal},
 	} {
 		got := classifyCall(&c.err)
 		require.Equal(t, c.outcome, got.Outcome, name)
@@ -82,7 +82,7 @@ func TestOutcomeSurvivesTheWire(t *testing.T) {
 	})
 	for _, bad := range [][]byte{nil, {0}, {9, 0}, {1, 9, 'x'}} {
 		_, err := decodeOutcome(bad)
-		require.Equal(t, Unknown, err.Outcome, "an answer that is not understood is never taken for a certain one")
+		require.Equal(t, Unknown, err.Outcome, "a response that is not understood is never taken for a certain one")
 	}
 }
 

@@ -122,7 +122,7 @@ func TestPowerCutOfALeaderBetweenItsWriteAndItsFsync(t *testing.T) {
 				return
 			}
 		}
-		require.Fail(t, "the leader fell silent each time before the follower's answer came")
+		require.Fail(t, "the leader fell silent each time before the follower's response came")
 	})
 }
 

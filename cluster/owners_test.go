@@ -59,7 +59,7 @@ func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
 				answer, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
 				return err == nil
 			})
-		}, "a new leader answers")
+		}, "a new leader responds")
 		require.Equal(t, []byte{0}, answer)
 	})
 }

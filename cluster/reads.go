@@ -243,7 +243,7 @@ func unanswered(waited time.Duration, last error) error {
 	if errors.Is(last, ErrNoLeader) {
 		return fmt.Errorf("%w within %s", ErrNoLeader, waited)
 	}
-	return fmt.Errorf("%w answered within %s: %w", ErrNoLeader, waited, last)
+	return fmt.Errorf("%w responded within %s: %w", ErrNoLeader, waited, last)
 }
 
 func (c *Cluster) tryReadIndex(ctx context.Context) (uint64, error) {

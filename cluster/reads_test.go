@@ -101,7 +101,7 @@ func TestAReadDoesNotJoinARoundUnderWay(t *testing.T) {
 		require.NoError(t, first.err)
 		select {
 		case <-second.done:
-			require.Fail(t, "the second read was answered by requests that were sent before it came")
+			require.Fail(t, "the second read was served by requests that were sent before it came")
 		case <-time.After(100 * time.Millisecond):
 		}
 		eventually(t, 5*time.Second, func() bool {
@@ -112,7 +112,7 @@ func TestAReadDoesNotJoinARoundUnderWay(t *testing.T) {
 			default:
 				return false
 			}
-		}, "the second read is answered by requests that were sent after it came")
+		}, "the second read is served by requests that were sent after it came")
 		require.NoError(t, second.err)
 	})
 }

@@ -268,7 +268,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 				}
 			}
 			if refused >= 0 {
-				t.Logf("round %d: node %d is refused", round, refused)
+				t.Logf("round %d: node %d is rejected", round, refused)
 				break
 			}
 			awaitLeader(t, plain...)
@@ -502,7 +502,7 @@ func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 		require.Empty(t, n.fatals)
 		require.Contains(t, n.c.Status().Waiting, "space")
 		n.log.full.Store(false)
-		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is room, and it does not start")
+		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is space, and it does not start")
 		require.False(t, n.c.replica.InDoubt())
 		require.Empty(t, n.wal.Damage())
 		requireCommands(t, want, nodes...)

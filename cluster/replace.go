@@ -158,7 +158,7 @@ func (t *leaderTerm) planAdmission(servers []raft.Server, s seat, id string) ([]
 		return nil, nil
 	}
 	if t.inContact(s.oldest()) || t.inContact(s.newest()) {
-		return nil, fmt.Errorf("%s asks to be admitted, but the node has just answered under another voter id", id)
+		return nil, fmt.Errorf("%s asks to be admitted, but the node has just responded under another voter id", id)
 	}
 	if err := t.cfg.checkFeatureLevel(p); err != nil {
 		return nil, err
@@ -183,7 +183,7 @@ func (t *leaderTerm) planSwap(servers []raft.Server, s seat) ([]memberChange, er
 	case s.vacant():
 		return []memberChange{promote}, nil
 	case t.inContact(s.oldest()):
-		return nil, fmt.Errorf("%w: the old voter %s still answers", ErrRefused, s.oldest())
+		return nil, fmt.Errorf("%w: the old voter %s still responds", ErrRefused, s.oldest())
 	}
 	for _, other := range seatsOf(servers) {
 		if other.vacant() {

@@ -265,7 +265,7 @@ func newIDNeitherLeadsNorDelivers(t *testing.T) {
 	h.settle()
 	require.True(t, n.c.Status().Replacing)
 	refused := func(what string, try func(*Cluster) error) {
-		h.await(what+" is refused", func() bool {
+		h.await(what+" is rejected", func() bool {
 			err := try(h.leader().c)
 			require.Error(t, err, what)
 			return errors.Is(err, ErrRefused)

@@ -169,7 +169,7 @@ func (p *reporter) send(ctx context.Context) error {
 	}
 	var a reportAnswer
 	if err := json.Unmarshal(b, &a); err != nil {
-		return fmt.Errorf("decode the answer to a report: %w", err)
+		return fmt.Errorf("decode the response to a report: %w", err)
 	}
 	if a.Now != 0 {
 		p.clock.Follow(a.Now, time.Since(sent))

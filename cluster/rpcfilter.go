@@ -67,7 +67,7 @@ func (c *Cluster) filterElection(rpc raft.RPC) bool {
 	if reason == nil {
 		return false
 	}
-	c.logger.Debug("vote refused", "reason", reason)
+	c.logger.Debug("vote rejected", "reason", reason)
 	term := uint64(0)
 	if in := c.view.instance(); in != nil {
 		term = in.raft.CurrentTerm()

@@ -25,7 +25,7 @@ const (
 	snapshotRetry   = 30 * time.Second // after one that failed
 )
 
-var errNoRoom = errors.New("no room for it")
+var errNoRoom = errors.New("not enough free space")
 
 // run takes snapshots when they are due.
 func (s *snapshotter) run(ctx context.Context) {

@@ -115,7 +115,7 @@ func (k *timekeeper) takeOver(t *leaderTerm) error {
 	}
 	k.Clock.Lead(now)
 	if asked {
-		attrs := []any{"answers", len(others) + 1, "time", time.Unix(0, now).UTC()}
+		attrs := []any{"responses", len(others) + 1, "time", time.Unix(0, now).UTC()}
 		if stamp != 0 { // a new cluster has no entry yet
 			attrs = append(attrs, "since_last_entry", time.Duration(now-stamp).String())
 		}

@@ -101,7 +101,7 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 	// Such a leader would reuse indexes that this node has already applied.
 	if applied, _ := v.replica.State.Applied(); applied > candidate.Index {
 		v.warnAhead.Do(func() {
-			v.logger.Error("this node is in doubt and refuses candidates whose log ends before its own state; start the missing voters, or see docs/operate/troubleshooting.md#damage",
+			v.logger.Error("this node is in doubt and rejects candidates whose log ends before its own state; start the missing voters, or see docs/operate/troubleshooting.md#damage",
 				"last", candidate.Index, "applied", applied)
 		})
 		return errors.New("its state is ahead of the candidate's log")

@@ -39,8 +39,8 @@ func TestAVoterInDoubtVotesOnlyForTheBestLogOfAllVoters(t *testing.T) {
 			"is in doubt, and has more":         {func(r *voterReport) { r.InDoubt, r.LastTerm = true, 4 }, false},
 			"leads":                             {func(r *voterReport) { r.Leading = true }, false},
 			"still repairs its log":             {func(r *voterReport) { r.Started = false }, false},
-			"answered just in time":             {func(r *voterReport) { r.at = r.at.Add(-voterReportFresh) }, true},
-			"answered too long ago":             {func(r *voterReport) { r.at = r.at.Add(-voterReportFresh - 1) }, false},
+			"responded just in time":            {func(r *voterReport) { r.at = r.at.Add(-voterReportFresh) }, true},
+			"responded too long ago":            {func(r *voterReport) { r.at = r.at.Add(-voterReportFresh - 1) }, false},
 		} {
 			sure := voterReport{logState{Started: true, Last: 50, LastTerm: 3}, time.Now()}
 			unsure, other := sure, sure

@@ -222,7 +222,7 @@ func TestFailingVolumeIsDistinguishedFromAFullOne(t *testing.T) {
 	fsys.Set(nil)
 	require.ErrorIs(t, v.Failing(), readOnly)
 	require.NoError(t, v.Probe())
-	require.NoError(t, v.Failing(), "mended")
+	require.NoError(t, v.Failing(), "fixed")
 	require.Equal(t, []string{activeName}, names(t, fsys))
 	require.NoError(t, v.Append(t.Context(), records(3, 3)))
 }

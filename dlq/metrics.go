@@ -50,7 +50,7 @@ var (
 	maxBytesDesc     = prometheus.NewDesc("penstock_dlq_max_bytes", "Size limit of the dead-letter volume.", nil, nil)
 	oldestDesc       = prometheus.NewDesc("penstock_dlq_oldest_seconds", "Age of the oldest dead letter in this node's volume; 0 if there is none.", nil, nil)
 	maxAgeDesc       = prometheus.NewDesc("penstock_dlq_max_age_seconds", "dead_letter.max_age of this node; 0: no limit.", nil, nil)
-	fullDesc         = prometheus.NewDesc("penstock_dlq_full", "1 while a channel has its whole share of this node's dead-letter volume, so that its emitters are held.", nil, nil)
+	fullDesc         = prometheus.NewDesc("penstock_dlq_full", "1 while a channel has used its whole quota of this node's dead-letter volume, so that its emitters are blocked.", nil, nil)
 	poisonDesc       = prometheus.NewDesc("penstock_poison_depth", "Poison records in this node's volume.", nil, nil)
 	poisonOldestDesc = prometheus.NewDesc("penstock_poison_oldest_seconds", "Age of the oldest poison record in this node's volume; 0 if there is none.", nil, nil)
 )

@@ -54,7 +54,7 @@ func TestChannelsThatFillTheVolumeLeaveRoomForOthers(t *testing.T) {
 		}
 		require.NoError(t, w.Close())
 		w.Volume = open(t, fsys, bound)
-		require.ErrorIs(t, w.write("evil"), ErrFull, "a restart does not reset the shares")
+		require.ErrorIs(t, w.write("evil"), ErrFull, "a restart does not reset the quotas")
 		require.NoError(t, w.write("honest"))
 	}
 }
@@ -119,5 +119,5 @@ func TestTheVolumeIsFullWhileItRefusesALargeRecord(t *testing.T) {
 	require.ErrorIs(t, large(2), ErrFull)
 	_, err := w.Prune(t.Context(), func(string) bool { return false }, func(*Record) bool { return false })
 	require.NoError(t, err)
-	require.False(t, full(), "there is room again")
+	require.False(t, full(), "there is space again")
 }

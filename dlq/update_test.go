@@ -155,7 +155,7 @@ func TestUpdateSurvivesACrashAndAnErrorAtEveryStep(t *testing.T) {
 				fsys.Set(errfs.OnNth(kind, "*", nth, errors.New("disk"), nil))
 				_ = act(v)
 				fsys.Set(nil)
-				require.NoError(t, act(v), "it goes on when the disk is mended")
+				require.NoError(t, act(v), "it goes on when the disk is fixed")
 				require.Len(t, latest(t, v), 6)
 				require.NoError(t, v.Close())
 				check(t, base.CrashClone(uint64(nth), 0))

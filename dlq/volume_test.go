@@ -178,7 +178,7 @@ func TestFullVolumeRefusesRecordsUntilThereIsRoom(t *testing.T) {
 		v = open(t, fsys, bound)
 		require.ErrorIs(t, v.Append(t.Context(), records(9, 9)), ErrFull, "after a restart too")
 
-		require.NoError(t, fsys.Remove(dir+"/"+sealedName(1)), "an operator makes room")
+		require.NoError(t, fsys.Remove(dir+"/"+sealedName(1)), "an operator frees space")
 		require.NoError(t, v.Append(t.Context(), records(9, 9)), "without a restart")
 		require.Equal(t, []string{"2", "3", "9"}, ids(all(t, v)))
 		st, err = v.Stats()

@@ -181,7 +181,7 @@ func TestBodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	src = &counting{r: &endless{unit: line}}
 	_, err = ParseHTTP(header("Content-Type", "application/x-ndjson", "Content-Length", "314572800"), src, limits, testDefaults, counter())
 	requireRefused(t, err, TooLarge)
-	require.Zero(t, src.n, "refused before a byte was read")
+	require.Zero(t, src.n, "rejected before a byte was read")
 
 	_, err = ParseHTTP(h, http.MaxBytesReader(nil, io.NopCloser(bytes.NewReader(under)), 100), limits, testDefaults, counter())
 	requireRefused(t, err, TooLarge)

@@ -122,7 +122,7 @@ func TestRepeatsInOneRequestShareTheirKey(t *testing.T) {
 	key := func(i int) [16]byte { return b.Envelope(i).DedupKey }
 	content := func(i int) uint64 { return b.Envelope(i).ContentHash }
 	require.Equal(t, key(0), key(2))
-	require.Equal(t, content(0), content(2), "a repeat")
+	require.Equal(t, content(0), content(2), "a duplicate")
 	require.Equal(t, key(1), key(4))
 	require.NotEqual(t, content(1), content(4), "a conflict")
 	require.NotEqual(t, key(0), key(1))

@@ -149,7 +149,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 	i = s.array(i, 1, func(start int) int {
 		if len(events) >= lim.Events {
 			refused = tooLarge(lim.Events, "more than the limit of %d events in one request", lim.Events).at(b, start)
-			return s.fail(start, "refused")
+			return s.fail(start, "rejected")
 		}
 		events = append(events, Event{})
 		end, err := s.structured(start, &events[len(events)-1])
@@ -158,7 +158,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 		}
 		if err != nil {
 			refused = err.of(len(events) - 1)
-			return s.fail(start, "refused")
+			return s.fail(start, "rejected")
 		}
 		pause.after(end - start)
 		if len(events) == 1 { // the others are probably as long as the first

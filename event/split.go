@@ -141,5 +141,5 @@ func (s *splitter) skip(i, depth int) int {
 // stop ends the scan with an error that already has its location.
 func (s *splitter) stop(refused *Error) int {
 	s.refused = refused
-	return s.fail(len(s.b), "refused")
+	return s.fail(len(s.b), "rejected")
 }

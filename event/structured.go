@@ -55,7 +55,7 @@ func (s *scanner) structured(i int, e *Event) (int, *Error) {
 			return behind
 		}
 		if refused = s.member(e, &env, key, keyEnd, value, behind); refused != nil {
-			return s.fail(value, "refused")
+			return s.fail(value, "rejected")
 		}
 		return behind
 	})

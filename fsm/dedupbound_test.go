@@ -75,7 +75,7 @@ func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
 	r.send("quiet", "a", "b")
 	for round := range 20 {
 		require.Zero(t, r.flood("flood", round*5000, 5000))
-		require.Zero(t, r.flood("exact", round*100, 100), "the flood gives way to a channel that refuses")
+		require.Zero(t, r.flood("exact", round*100, 100), "the flood gives way to a rejecting channel")
 	}
 	window := map[string]int64{}
 	for _, c := range r.m.Channels() {
@@ -348,7 +348,7 @@ func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw
 	c, _ := r.m.Channel(channel)
 	if res.Status != command.OK {
 		require.Equal(r.t, command.DedupFull, res.Status)
-		require.Equal(r.t, spec.OnFullReject, c.Spec.Dedup.OnFull, "a shortening channel refused an event")
+		require.Equal(r.t, spec.OnFullReject, c.Spec.Dedup.OnFull, "a shortening channel rejected an event")
 		return
 	}
 	dup := map[uint32]bool{}

@@ -42,7 +42,7 @@ func TestAGapOutlastsANewOwnerAndANewSpec(t *testing.T) {
 func TestASkipEndsWithTheNextBatch(t *testing.T) {
 	r, found := withGap(t)
 	require.Equal(t, command.OK, r.decide(true))
-	require.Equal(t, command.VersionMismatch, r.plainStatus(found), "a late repeat does not undo the decision")
+	require.Equal(t, command.VersionMismatch, r.plainStatus(found), "a late retry does not undo the decision")
 	require.True(t, r.reopen().Sources()[0].Gap.Skipping)
 	require.Equal(t, command.OK, r.commitSource(r.nextRequest(10)))
 	require.Zero(t, r.source().Gap)

@@ -311,7 +311,7 @@ func TestAnOperatorSkipsOnlyTheGapThatWasShown(t *testing.T) {
 	require.Equal(t, command.VersionMismatch, r.plain(command.GapDecision{Source: found.Source, Revision: found.Revision, Skip: true}))
 	require.Equal(t, command.OK, r.decide(false))
 	require.Equal(t, command.VersionMismatch, r.decide(true), "there is no gap")
-	require.Equal(t, command.VersionMismatch, r.plain(found), "a repeated report opens no new gap")
+	require.Equal(t, command.VersionMismatch, r.plain(found), "a retried report opens no new gap")
 	require.Zero(t, r.source().Gap)
 }
 

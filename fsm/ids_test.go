@@ -78,7 +78,7 @@ func TestAFullChannelTakesExactlyItsKeysAndAnyEventWithoutOne(t *testing.T) {
 	r.put(c)
 	r.send("c", "a", "b")
 	require.Equal(t, command.DedupFull, r.send("c", "c", "a", "d").Status)
-	require.EqualValues(t, 2, r.send("c", "a", "", "c").Accepted, "the refused request has left no key")
+	require.EqualValues(t, 2, r.send("c", "a", "", "c").Accepted, "the rejected request has left no key")
 	require.EqualValues(t, 1, r.send("c", "").Accepted)
 	require.Equal(t, command.DedupFull, r.send("c", "d").Status)
 }

@@ -213,7 +213,7 @@ func TestAReadOfSomethingUnknownFindsNothing(t *testing.T) {
 }
 
 func TestOnlyPoisonThatWasLeftOutOfItsBatchLacksAVerdict(t *testing.T) {
-	for reason, never := range map[string]bool{delivery.ReasonNeverSent: true, delivery.FilterFailed + "x": true, "refused by the sink": false} {
+	for reason, never := range map[string]bool{delivery.ReasonNeverSent: true, delivery.FilterFailed + "x": true, "rejected by the sink": false} {
 		require.Equal(t, never, (&DeadLetter{State: StatePoison, Reason: reason}).NeverSent(false))
 		require.True(t, (&DeadLetter{State: StatePoison, Reason: reason}).NeverSent(true))
 		require.False(t, (&DeadLetter{State: StateDead, Reason: reason}).NeverSent(true))

@@ -224,7 +224,7 @@ func (w *world) checkOldestLetters(all []DeadLetter) {
 				return !l.Claimed && !slices.ContainsFunc(emitters, func(e EmitterInfo) bool { return !w.m.Resolved(e.EmitterRef, l.Seq) })
 			})...)
 		}
-		same(w, want, w.m.OldestLetters(c.Index, 12), "the letters that may make room")
+		same(w, want, w.m.OldestLetters(c.Index, 12), "the letters that may free space")
 	}
 }
 

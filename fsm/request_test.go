@@ -78,7 +78,7 @@ func TestStaleSpecIsRefusedWholeAndItsOrdinalsStay(t *testing.T) {
 		require.Equal(t, rejected, rej.Event(uint32(ordinal)))
 	}
 	_, ok = r.m.Offset("c", "s", "p")
-	require.False(t, ok, "a refused batch commits no source offset")
+	require.False(t, ok, "a rejected batch commits no source offset")
 }
 
 func TestSourceOffsetNeverGoesDown(t *testing.T) { // I7

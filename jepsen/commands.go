@@ -77,9 +77,9 @@ func runCommand() *cobra.Command {
 	}
 	runFlags(cmd, &o)
 	cmd.Flags().BoolVar(&o.KeepData, "keep-data", false, "keep the nodes' directories also when the run passed")
-	cmd.Flags().BoolVar(&o.Bucket.On, "bucket", false, "a holder and a standby with wal.storage: s3, instead of a cluster")
+	cmd.Flags().BoolVar(&o.Bucket.On, "bucket", false, "an active node and a standby with wal.storage: s3, instead of a cluster")
 	cmd.Flags().BoolVar(&o.Bucket.KeepDisks, "keep-disks", false, "with --bucket: do not wipe a node's disk at each start")
-	cmd.Flags().BoolVar(&o.Bucket.IgnoreConditions, "ignore-conditions", false, "with --bucket: the store accepts every PUT of a holder that wakes up; the run must FAIL")
+	cmd.Flags().BoolVar(&o.Bucket.IgnoreConditions, "ignore-conditions", false, "with --bucket: the store accepts every PUT of an active node that wakes up; the run must FAIL")
 	cmd.Flags().StringSliceVar(&o.Endpoints, "endpoints", nil, "base URLs of a cluster of your own; nothing is laid or broken by the harness")
 	cmd.Flags().StringVar(&o.FaultCommand, "fault-command", "", "with --endpoints: a shell command run with `begin` and `end` in turns")
 	cmd.Flags().StringVar(&o.Listen, "listen", "", "with --endpoints: HOST:PORT of the webhook receiver, as the cluster reaches it; with --compose a port of the network's gateway is taken")

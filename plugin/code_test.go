@@ -13,7 +13,7 @@ type sqlError struct{ error }
 func (sqlError) SQLState() string { return "22P02" }
 
 func TestAFailureCarriesTheCodeOfItsError(t *testing.T) {
-	plain := errors.New("refused")
+	plain := errors.New("rejected")
 	for err, want := range map[error]string{
 		plain:                         "",
 		WithCode("not a code", plain): "",

@@ -99,7 +99,7 @@ type specimen struct {
 	want   map[uint64]*raft.Log
 	base   uint64
 	last   uint64
-	marked uint64 // last index that the mark vouches for
+	marked uint64 // last index that the mark confirms
 	newest string
 
 	// Used by classifySegment, one for each goroutine.
@@ -224,7 +224,7 @@ const (
 	torn      outcome = "torn"
 	damaged   outcome = "damage that can be repaired"
 	inDoubt   outcome = "damage with an open end"
-	refused   outcome = "refused"
+	refused   outcome = "rejected"
 )
 
 // classify opens the changed log strictly and, if that reports damage, tolerantly. It compares both with the list of

@@ -20,7 +20,7 @@ type scanner struct {
 	// sealedAt is the end mark that the next segment's header gives, 0 for
 	// the newest segment. Everything below it was synced long ago.
 	sealedAt uint32
-	// markEnd is the block below which the durable mark vouches for this
+	// markEnd is the block below which the durable mark confirms this
 	// segment, 0 when the mark names an older one.
 	markEnd uint32
 	// closed is set if the mark records a clean close at markEnd. Nothing was written after it.
@@ -226,7 +226,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 		return verdict{}, s.damage(p, index, DamageBlock, "every block is good, the batch is not")
 	}
 	if v.torn && s.noTear != nil {
-		return verdict{}, s.damage(p, index, DamageMark, "looks torn, but the mark cannot vouch for it: %w", s.noTear)
+		return verdict{}, s.damage(p, index, DamageMark, "looks torn, but the mark cannot confirm it: %w", s.noTear)
 	}
 	return v, nil
 }

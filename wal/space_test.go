@@ -155,7 +155,7 @@ func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats 
 	for l.Stats().Spares > 0 {
 		require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
 	}
-	stats("refused", func(s Stats) bool { return s.LowWater })
+	stats("rejected", func(s Stats) bool { return s.LowWater })
 	return l, over, stats
 }
 
@@ -164,7 +164,7 @@ func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats 
 func TestHiddenQuotaStopsNewEventsInTime(t *testing.T) {
 	l, over, stats := refusedSpares(t, syscall.EDQUOT)
 	over.Store(false)
-	stats("room again", func(s Stats) bool { return !s.LowWater && s.Spares > 0 })
+	stats("free space again", func(s Stats) bool { return !s.LowWater && s.Spares > 0 })
 	require.NoError(t, l.Close())
 }
 

@@ -93,7 +93,7 @@ func TestANewClusterDoesNotBeginIn1970(t *testing.T) {
 		return out
 	}
 	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0), start, start.Add(time.Second)), 0))
-	require.Equal(t, start.UnixNano(), Decide(walls(start), 0), "a node without a timely answer uses its own clock")
+	require.Equal(t, start.UnixNano(), Decide(walls(start), 0), "a node without a timely response uses its own clock")
 	require.Equal(t, earliest, Decide(walls(time.Unix(7, 0), time.Unix(8, 0)), 0))
 	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0)), start.UnixNano()), "never before the applied time")
 }

@@ -112,7 +112,7 @@ func TestTheNumberOfNodesIsLimited(t *testing.T) {
 	require.Error(t, d.NotifyAlive(node(998)))
 
 	d.NotifyLeave(node(0))
-	require.NoError(t, d.NotifyAlive(node(1000)), "a dead node makes room")
+	require.NoError(t, d.NotifyAlive(node(1000)), "a dead node frees space")
 	d.NotifyJoin(node(1000))
 	require.Equal(t, 256, len(g.Nodes()))
 }

@@ -57,7 +57,7 @@ func TestOnlyARequestWithoutNewsIsHeldBack(t *testing.T) {
 		"the peer knows all":    {9, 0, time.Hour, quietPause},
 		"an entry comes":        {9, 0, time.Millisecond, time.Millisecond},
 		"a commit is not known": {8, 0, time.Hour, 0},
-		"an answer is missing":  {9, 1, time.Hour, 0},
+		"a response is missing": {9, 1, time.Hour, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, began := confirmedUpTo9(c.commit, growingLog{after: c.nextEntry}), time.Now()

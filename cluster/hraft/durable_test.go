@@ -86,7 +86,7 @@ func TestFollowerSyncsEntriesItAlreadyHasBeforeItAnswers(t *testing.T) {
 
 	rpc, to = ask(8, 9)
 	rpc.Respond(&raft.AppendEntriesResponse{}, nil)
-	require.False(t, (<-to).Response.(*raft.AppendEntriesResponse).Success, "a refusal promises nothing")
+	require.False(t, (<-to).Response.(*raft.AppendEntriesResponse).Success, "a rejection promises nothing")
 
 	rpc, to = ask(8, 9)
 	rpc.Respond(success, nil)

@@ -13,7 +13,7 @@ import (
 // to hang in AppendEntries for ever. That blocked all traffic to the peer, and leaked the goroutine at a stop.
 func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 	for name, answer := range map[string]raft.AppendEntriesResponse{
-		"refused":      {Term: 1},
+		"rejected":     {Term: 1},
 		"a later term": {Term: 2, Success: true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -35,7 +35,7 @@ func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 		select {
 		case rpc := <-decoder.Consumer():
 			if err := cmp.Or(checkSender(rpc.Command, conn.peer), checkLeap(t.node.Term(), highestTerm(rpc.Command))); err != nil {
-				logger.Error("refused a Raft request", "peer", conn.peer, "error", err)
+				logger.Error("rejected a Raft request", "peer", conn.peer, "error", err)
 				return
 			}
 			select {

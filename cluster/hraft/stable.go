@@ -203,7 +203,7 @@ func isStableKey(key []byte) bool {
 
 func (s *StableStore) watch(key []byte) *watchdog.Watch {
 	return watchdog.Start(s.stall, func() {
-		s.fatal(datadir.ExitDisk, fmt.Errorf("write %s to the stable store: no answer from the disk in %s", key, s.stall))
+		s.fatal(datadir.ExitDisk, fmt.Errorf("write %s to the stable store: no response from the disk in %s", key, s.stall))
 	})
 }
 

@@ -133,7 +133,7 @@ func TestAHangingWriteToTheStableStoreIsFatalAndAPauseOfTheProcessIsNot(t *testi
 		fatal := make(chan error, 1)
 		s := &StableStore{stall: time.Millisecond, fatal: func(code int, err error) { fatal <- err }}
 		defer s.watch([]byte("CurrentTerm")).Stop()
-		require.ErrorContains(t, <-fatal, "write CurrentTerm to the stable store: no answer from the disk in 1ms")
+		require.ErrorContains(t, <-fatal, "write CurrentTerm to the stable store: no response from the disk in 1ms")
 	})
 	t.Run("pause", func(t *testing.T) {
 		watchdogtest.Run(t, func(disk func()) {

@@ -35,7 +35,7 @@ func TestContactsCountFromWhenTheRequestWasSent(t *testing.T) {
 	c.Note("n2", 5, t0)
 	require.Equal(t, t0, c.At("n2", 5))
 	c.Note("n2", 5, t0.Add(-time.Second))
-	require.Equal(t, t0, c.At("n2", 5), "a late answer to an early request is no news")
+	require.Equal(t, t0, c.At("n2", 5), "a late response to an early request is no news")
 	c.Note("n2", 4, t0.Add(time.Second))
 	require.Equal(t, t0, c.At("n2", 5))
 	c.Note("n3", 6, t0)

@@ -44,7 +44,7 @@ var (
 	ErrNoMethod = errors.New("no such method")
 	// ErrConnClosed means that the connection ended before the answer arrived.
 	ErrConnClosed = errors.New("connection lost")
-	errAbandoned  = errors.New("the leader changed before the answer arrived")
+	errAbandoned  = errors.New("the leader changed before the response arrived")
 )
 
 // Lane is one of two connections to a peer. Small, urgent requests never queue behind large ones.

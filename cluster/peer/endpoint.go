@@ -119,7 +119,7 @@ func (e *Endpoint) accept(tcp net.Conn, port *certs.Port, allowed func(Header) e
 // certificate. conn must come from an Endpoint. Without TLS every claim passes.
 func CheckName(conn net.Conn, claimed string) error {
 	if s := conn.(*link).session; s != nil && s.Peer != claimed {
-		return fmt.Errorf("%w: it is for node %q, but its holder claims to be %q", certs.ErrCertificate, s.Peer, claimed)
+		return fmt.Errorf("%w: it is for node %q, but its owner claims to be %q", certs.ErrCertificate, s.Peer, claimed)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func TestPeerMessagesMatchTheirFixtures(t *testing.T) {
 	dialler, acceptor := fixedID(1), fixedID(51)
 	proof, err := testRing(t, testKey).Prove(signed(acceptorLabel, h, dialler[:], acceptor[:]))
 	require.NoError(t, err)
-	for name, b := range map[string][]byte{"header": h.encode(), "proof": proof, "request": q.Bytes(), "answer": a.Bytes()} {
+	for name, b := range map[string][]byte{"header": h.encode(), "proof": proof, "request": q.Bytes(), "response": a.Bytes()} {
 		path := filepath.Join("testdata", "format", name)
 		if *updateWire {
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))

@@ -134,7 +134,7 @@ func parseRequest(b []byte) (request, error) {
 
 func parseAnswer(b []byte) (answer, error) {
 	if len(b) < 10 || b[0] != frameAnswer {
-		return answer{}, fmt.Errorf("%w: not an answer (%d bytes)", ErrFrame, len(b))
+		return answer{}, fmt.Errorf("%w: not a response (%d bytes)", ErrFrame, len(b))
 	}
 	return answer{id: binary.LittleEndian.Uint64(b[1:]), status: b[9], body: b[10:]}, nil
 }

@@ -46,7 +46,7 @@ var ErrUnproven = errors.New("the other node closed the connection during the ha
 	"TLS settings (docs/operate/tls.md), another cluster or node id, or an incompatible version, such as a build before 0.3.0 (docs/operate/upgrade.md)")
 
 // ErrSilent means that the other side accepted the connection but did not answer in time.
-var ErrSilent = errors.New("the other side accepted the connection but did not answer")
+var ErrSilent = errors.New("the other side accepted the connection but did not respond")
 
 // signed returns the message that one side's proof covers.
 func signed(label string, h Header, dialler, acceptor []byte) []byte {

@@ -128,7 +128,7 @@ func (l *Listener) serve(p *inbound) {
 	conn, h, err := l.endpoint.accept(p.conn, l.port, l.policy.Allowed)
 	if err != nil {
 		l.report(p.conn.RemoteAddr(), err)
-		l.logger.Debug("peer connection refused", "remote", p.conn.RemoteAddr().String(), "from", h.From, "error", err)
+		l.logger.Debug("peer connection rejected", "remote", p.conn.RemoteAddr().String(), "from", h.From, "error", err)
 		return
 	}
 	defer conn.Close()

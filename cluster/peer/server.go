@@ -135,7 +135,7 @@ type answerWriter struct {
 
 func (o *answerWriter) send(a answer) {
 	if len(a.body)+10 > maxFrame {
-		a.status, a.body = statusError, []byte("answer too large")
+		a.status, a.body = statusError, []byte("response too large")
 	}
 	_, _ = o.frames.send(context.Background(), a.writeTo, o.owed.Add(-1) > 0) // after an error the connection is closed
 }

@@ -98,9 +98,9 @@ func echo(conn net.Conn) error {
 func TestNeighbouringModesConnectAndPreferTLS(t *testing.T) {
 	ca, modes := newCA(), []certs.Mode{certs.Off, certs.Accept, certs.Require}
 	want := [3][3]string{ // by the modes of dialler and acceptor
-		{"plain", "plain", "refused"},
+		{"plain", "plain", "rejected"},
 		{"plain", "tls", "tls"},
-		{"refused", "tls", "tls"},
+		{"rejected", "tls", "tls"},
 	}
 	for kind, port := range map[Kind]string{KindRaft: "raft", KindPeer: "raft", KindHello: "gossip", KindGossip: "gossip"} {
 		var nodes []*tlsNode
@@ -111,7 +111,7 @@ func TestNeighbouringModesConnectAndPreferTLS(t *testing.T) {
 			for j, to := range nodes {
 				got := "plain"
 				if conn, err := from.connect(to, kind); err != nil {
-					got = "refused"
+					got = "rejected"
 				} else if _, ok := conn.(*link).Conn.(*tls.Conn); ok {
 					got = "tls"
 				}
@@ -289,5 +289,5 @@ func TestARequestInFlightSurvivesARotation(t *testing.T) {
 	require.NoError(t, quick)
 	require.NoError(t, <-slow)
 	require.Len(t, dialled, 2)
-	require.ErrorIs(t, (<-dialled).SetDeadline(time.Time{}), net.ErrClosed, "the old connection ends with its last answer")
+	require.ErrorIs(t, (<-dialled).SetDeadline(time.Time{}), net.ErrClosed, "the old connection ends with its last response")
 }

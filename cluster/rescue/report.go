@@ -110,7 +110,7 @@ func (r *Recovery) MayLose() []string {
 		out = append(out, line)
 	}
 	if r.Unproven > 0 {
-		out = append(out, fmt.Sprintf("The last %d entries of the log become committed, also those whose producers never got an answer.", r.Unproven))
+		out = append(out, fmt.Sprintf("The last %d entries of the log become committed, also those whose producers never got a response.", r.Unproven))
 	}
-	return append(out, "The other nodes must never start again from their present disks. They refuse to start if they reach this node, but two that reach only each other would continue as the old cluster.")
+	return append(out, "The other nodes must never start again from their present disks. They do not start if they reach this node, but two that reach only each other would continue as the old cluster.")
 }

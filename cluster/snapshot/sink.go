@@ -51,7 +51,7 @@ func (k *Sink) Write(p []byte) (int, error) {
 func (k *Sink) begin(p []byte) error {
 	if k.head == nil && !k.Fetched {
 		if k.refused = k.store.admit(k.Meta.LabelIndex, k.Meta.LabelTerm); k.refused != nil {
-			k.store.logger.Error("refusing an unnecessary snapshot", "label", k.Meta.LabelIndex, "error", k.refused)
+			k.store.logger.Error("rejecting an unnecessary snapshot", "label", k.Meta.LabelIndex, "error", k.refused)
 		}
 	}
 	if k.refused != nil {

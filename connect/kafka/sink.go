@@ -70,7 +70,7 @@ type sink struct {
 }
 
 // errRefused marks an error that the content of some event has caused.
-var errRefused = errors.New("the record is refused")
+var errRefused = errors.New("the record is rejected")
 
 // item is an event on its way to Kafka.
 type item struct {
@@ -169,7 +169,7 @@ func (s *sink) connect(ctx context.Context) (err error) {
 	return err
 }
 
-var errHeldBack = errors.New("an earlier event of the batch is refused")
+var errHeldBack = errors.New("an earlier event of the batch is rejected")
 
 // bisect halves a refused part until the bad event stands alone, because Kafka fails its neighbours with it. It stops
 // at any other error.

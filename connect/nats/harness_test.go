@@ -104,7 +104,7 @@ func (s *server) request(subject string, bodies ...string) (answers []answer, er
 		}
 		var a answer
 		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Error != nil {
-			return nil, fmt.Errorf("%s answered %q (%v)", subject, lines.Text(), lines.Err())
+			return nil, fmt.Errorf("%s responded with %q (%v)", subject, lines.Text(), lines.Err())
 		}
 		answers = append(answers, a)
 	}

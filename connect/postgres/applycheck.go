@@ -84,7 +84,7 @@ func checkChannel(upstream *plugin.Upstream) *plugin.Finding {
 		v.warn("with order %s, truncates and updates of keys can pass other changes: set the order to total", upstream.Order)
 	}
 	if !upstream.Parks {
-		v.warn("later changes would pass a refused one: set on_key_failure to park")
+		v.warn("later changes would pass a rejected one: set on_key_failure to park")
 	}
 	if upstream.Filtered {
 		v.warn("the targets miss each change that the emitter's types or filter drop: filter only by table, or in the publication")

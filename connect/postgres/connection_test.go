@@ -62,7 +62,7 @@ func TestAgainstPostgreSQL(t *testing.T) {
 		"the check names each remedy":                 testCheck,
 		"a large transaction resumes in its middle":   testLargeTransaction,
 		"a quiet publication does not hold the WAL":   testHeartbeat,
-		"a slot that has lost changes is refused":     testLostSlot,
+		"a slot that has lost changes is rejected":    testLostSlot,
 		"offsets alone resume at the same slot":       testOffsetsAlone,
 		"the outbox takes a low id that commits late": testOutbox,
 		"a huge change is kept in parts":              testHugeChange,

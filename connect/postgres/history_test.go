@@ -192,7 +192,7 @@ func TestADiskThatWasSetBackIsAGap(t *testing.T) {
 		busy.skipGap()
 		busy.restart()
 		busy.runUntil(func() bool { return strings.HasSuffix(busy.numbers(), "99") })
-		require.Regexp(t, "^1 2( 1)? 3 99$", busy.numbers(), "a skip may repeat the changes since the slot's position")
+		require.Regexp(t, "^1 2( 1)? 3 99$", busy.numbers(), "a skip may resend the changes since the slot's position")
 		require.Contains(t, busy.events[len(busy.events)-1].Id, "@", "the old history may have used the same LSN")
 	})
 }

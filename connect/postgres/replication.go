@@ -247,7 +247,7 @@ func (r *replication) receive(ctx context.Context, until time.Time) error {
 	r.mu.Unlock()
 	if pgconn.Timeout(err) && ctx.Err() == nil {
 		if r.silence += time.Since(began); r.silence > r.heartbeat+maxSilence {
-			return fmt.Errorf("the server has not answered a heartbeat for %s", maxSilence)
+			return fmt.Errorf("the server has not responded to a heartbeat for %s", maxSilence)
 		}
 		return nil
 	}

@@ -211,7 +211,7 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries [
 		results = []*plugin.Result{plugin.Failed(r.class, err)}
 		if batch.Parks && r.class != plugin.ClassPoison {
 			// The node parks the event, so nothing may pass it.
-			return results, fmt.Errorf("an earlier event was refused: %w", err)
+			return results, fmt.Errorf("an earlier event was rejected: %w", err)
 		}
 		return results, nil
 	}

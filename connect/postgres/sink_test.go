@@ -75,7 +75,7 @@ func testBadRows(t *testing.T, db *pgtest.Server) {
 	batch.Parks = false
 	require.Equal(t, "already_there poison already_there permanent delivered", suite.Deliver(t, sink, batch))
 	db.SQL(`ALTER TABLE "Bad rows" DROP CONSTRAINT picky`)
-	require.Equal(t, "delivered", suite.Deliver(t, sink, suite.Batch(4, "4")), "a refused row leaves no mark")
+	require.Equal(t, "delivered", suite.Deliver(t, sink, suite.Batch(4, "4")), "a rejected row leaves no mark")
 	require.Equal(t, "1\n3\n4\n5", db.SQL(`SELECT ce_event->'data' FROM "Bad rows" ORDER BY ce_seq`))
 }
 

@@ -191,12 +191,12 @@ func testOutbox(t *testing.T, db *pgtest.Server) {
 
 	db.SQL(`INSERT INTO outbox (data) SELECT generate_series(1, 2001)`)
 	require.Len(t, append(h.read().Records, h.read().Records...), maxOutboxRows)
-	require.Nil(t, h.read(), "the checkpoint has no room for another row")
+	require.Nil(t, h.read(), "the checkpoint has no space for another row")
 
 	db.SQL(`TRUNCATE outbox; INSERT INTO outbox (id, data) SELECT 9e18 + generate_series(1, 2000), '1'`)
 	h.restart()
 	h.read()
-	require.Less(t, len(h.read().Checkpoint), maxOutboxBytes, "long ids take more room")
+	require.Less(t, len(h.read().Checkpoint), maxOutboxBytes, "long ids take more space")
 }
 
 func testHugeChange(t *testing.T, db *pgtest.Server) {
@@ -207,7 +207,7 @@ func testHugeChange(t *testing.T, db *pgtest.Server) {
 	require.LessOrEqual(t, len(h.events[0].Data), maxRecordBytes)
 	h.restart()
 	h.take(1 + parts + 1)
-	require.Equal(t, h.events[0].Id, h.events[1].Id, "the repeated part is a duplicate")
+	require.Equal(t, h.events[0].Id, h.events[1].Id, "the resent part is a duplicate")
 	var whole []byte
 	for _, e := range h.events[1 : 1+parts] {
 		whole = append(whole, e.Data...)

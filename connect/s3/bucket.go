@@ -111,7 +111,7 @@ func (b bucket) probe(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("the server ignores If-None-Match, so a repeated delivery could replace an object and lose events")
+	return errors.New("the server ignores If-None-Match, so a duplicate delivery could replace an object and lose events")
 }
 
 func (b bucket) readProbe(ctx context.Context) error {

@@ -83,10 +83,10 @@ func (b *bed) process() *pluginhost.Process {
 func text(s string) foreign.Text { return foreign.Stored([]byte(s)) }
 
 func TestAReasonHasTheCodeButNoWordOfThePlugin(t *testing.T) {
-	res := start(t, testplugin.Config{}, spec.Plugin{}).send("refused")
+	res := start(t, testplugin.Config{}, spec.Plugin{}).send("rejected")
 	for _, res := range []sink.Result{res, res.Of(1)} {
 		require.Equal(t, "plugin test reports an error with the code E42", res.Reason)
-		require.Equal(t, text("it is refused"), res.Body)
+		require.Equal(t, text("it is rejected"), res.Body)
 	}
 }
 
@@ -136,11 +136,11 @@ func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
 func TestARotatedSecretReachesThePluginAndNeverTheLog(t *testing.T) {
 	t.Setenv("PASSWORD", "wrong-horse")
 	b := start(t, testplugin.Config{Password: "${env:PASSWORD}"}, spec.Plugin{})
-	require.Equal(t, sink.Result{Class: delivery.ClassAuth, Reason: "plugin test reports an error", Body: text("password ${env:PASSWORD} is refused")}, b.send("a"))
+	require.Equal(t, sink.Result{Class: delivery.ClassAuth, Reason: "plugin test reports an error", Body: text("password ${env:PASSWORD} is rejected")}, b.send("a"))
 	t.Setenv("PASSWORD", "right-horse")
 	require.False(t, b.send("a").OK)
 	require.True(t, b.send("a").OK)
-	require.Contains(t, b.read("log"), `text="refused password=${env:PASSWORD}"`)
+	require.Contains(t, b.read("log"), `text="rejected password=${env:PASSWORD}"`)
 	require.NotContains(t, b.read("log"), "horse")
 }
 
@@ -177,7 +177,7 @@ func requireEnded(t *testing.T, fault string, g spec.Plugin, reason string) {
 func TestAPluginThatRespondsWithNonsenseOrDiesIsReplaced(t *testing.T) {
 	requireEnded(t, "no-results", spec.Plugin{}, "0 results for 1 events")
 	requireEnded(t, "no-status", spec.Plugin{}, "result 0 has the status STATUS_UNSPECIFIED")
-	requireEnded(t, "huge-answer", spec.Plugin{}, "its answer to Deliver has more than 1049600 bytes")
+	requireEnded(t, "huge-response", spec.Plugin{}, "its response to Deliver has more than 1049600 bytes")
 	requireEnded(t, "panic", spec.Plugin{}, "exit status 2 after some output: panic: out of luck")
 }
 
@@ -187,7 +187,7 @@ func TestAPluginThatFloodsHangsOrLeaksIsReplaced(t *testing.T) {
 	requireEnded(t, "many-results", spec.Plugin{}, "more than 262144 messages")
 	requireEnded(t, "flood", spec.Plugin{}, "it floods its output")
 	requireEnded(t, "bad-gauge", spec.Plugin{}, "does not match")
-	requireEnded(t, "hang", short, "no answer to Deliver within its timeout of 3s")
+	requireEnded(t, "hang", short, "no response to Deliver within its timeout of 3s")
 	requireEnded(t, "freeze", short, "within its timeout of 3s")
 	requireEnded(t, "leak", spec.Plugin{MaxMemory: 128 << 20}, "more than its max_memory of 128MiB")
 }

@@ -46,8 +46,8 @@ func TestReceiversApplyEachEventOnce(t *testing.T) {
 			db.query(t, "TRUNCATE payments, penstock_seen")
 			p := program{db, command}
 			t.Run("killed between any two steps", p.testKills)
-			t.Run("repeats in every mode", p.testModes)
-			t.Run("concurrent repeats", p.testConcurrentRepeats)
+			t.Run("duplicates in every mode", p.testModes)
+			t.Run("concurrent duplicates", p.testConcurrentRepeats)
 			t.Run("forged requests", p.testForgeries)
 		})
 	}
@@ -99,7 +99,7 @@ func (p program) testKills(t *testing.T) {
 	for point := 1; point <= points; point++ {
 		e := payment(fmt.Sprint("kill-", point), 1)
 		p.db.killAt(point, kill)
-		require.Zero(t, deliver(t, address, e), "point %d: answered before the commit", point)
+		require.Zero(t, deliver(t, address, e), "point %d: responded before the commit", point)
 		require.Equal(t, point == points, p.db.paid(t, e.ID) == "1", "point %d: only the last is after the commit", point)
 
 		address, kill = p.start(t)

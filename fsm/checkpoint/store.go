@@ -138,7 +138,7 @@ func (s *Store) write(head []byte, rows []fsm.Row) error {
 	defer func() { _ = f.release() }()
 	if s.cfg.Room != nil {
 		if need := f.growth(int64(len(rows)), int64(size)); need > 0 && need > s.cfg.Room() {
-			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free after the log's share", fsm.ErrNoSpace, need, s.cfg.Room())
+			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free beyond the space reserved for the log", fsm.ErrNoSpace, need, s.cfg.Room())
 		}
 	}
 	err = f.db.Update(func(tx *bolt.Tx) error {

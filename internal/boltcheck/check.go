@@ -204,7 +204,7 @@ func (c *checker) branch(p page, low, high []byte) error {
 	for i := range p.count {
 		at := pageHeader + i*element
 		if at+element > len(p.b) {
-			return damage("page %d has no room for %d elements", p.id, p.count)
+			return damage("page %d has no space for %d elements", p.id, p.count)
 		}
 		key, _, err := p.content(at, native.Uint32(p.b[at:]), native.Uint32(p.b[at+4:]), 0)
 		if err != nil {
@@ -231,7 +231,7 @@ func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 	for i := range p.count {
 		at := pageHeader + i*element
 		if at+element > len(p.b) {
-			return nil, damage("page %d has no room for %d elements", p.id, p.count)
+			return nil, damage("page %d has no space for %d elements", p.id, p.count)
 		}
 		flags := native.Uint32(p.b[at:])
 		key, value, err := p.content(at, native.Uint32(p.b[at+4:]), native.Uint32(p.b[at+8:]), native.Uint32(p.b[at+12:]))

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrCertificate means that a certificate is not valid for the expected node.
-var ErrCertificate = errors.New("certificate refused")
+var ErrCertificate = errors.New("certificate rejected")
 
 // Credentials are one consistent version of a node's certificates, keys and trusted CAs. They never change.
 type Credentials struct {

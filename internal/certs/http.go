@@ -96,7 +96,7 @@ func (l *httpListener) run() {
 		l.wg.Go(func() {
 			ready, err := l.handshake(conn)
 			if err != nil && l.server.ErrorLog != nil {
-				l.server.ErrorLog.Printf("http: connection from %s refused: %v", conn.RemoteAddr(), err)
+				l.server.ErrorLog.Printf("http: connection from %s rejected: %v", conn.RemoteAddr(), err)
 			}
 			if err != nil || !l.deliver(accepted{conn: ready}) {
 				conn.Close()

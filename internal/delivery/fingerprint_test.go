@@ -11,14 +11,14 @@ import (
 
 func TestAFingerprintIgnoresIdsAndNumbersButNotTheCause(t *testing.T) {
 	of := func(status int, answer string) Fingerprint {
-		return FingerprintOf(Attempt{Class: ClassPermanent, Status: status, Reason: "refused", Body: foreign.Stored([]byte(answer))})
+		return FingerprintOf(Attempt{Class: ClassPermanent, Status: status, Reason: "rejected", Body: foreign.Stored([]byte(answer))})
 	}
 	one := of(422, `{"id":"ord-48211","by":"ann@example.com","at":"2026-01-02T10:00:00Z","error":"currency is required"}`)
 	require.Equal(t, one, of(422, `{"id":"7","by":"bob@example.org","at":"2027-11-12T23:59:01.5Z","error":"currency is required"}`))
 	require.NotEqual(t, one, of(422, `{"id":"7","by":"bob@example.org","at":"2027","error":"amount is required"}`))
 	require.NotEqual(t, of(404, ""), of(410, ""))
 	page := strings.Repeat("a long page ", 100)
-	require.Equal(t, of(500, page[:1000]), of(500, page[:995]), "the cut of a long answer makes no difference")
+	require.Equal(t, of(500, page[:1000]), of(500, page[:995]), "the cut of a long response makes no difference")
 
 	parsed, err := ParseFingerprint(one.String())
 	require.NoError(t, err)

@@ -55,9 +55,9 @@ func FuzzScrub(f *testing.F) {
 
 func TestTextShowsOnlyWhereItIsAskedFor(t *testing.T) {
 	text := Stored([]byte("4111\xff"))
-	err := fmt.Errorf("deliver: %w", text.Quote(errors.New("refused")))
+	err := fmt.Errorf("deliver: %w", text.Quote(errors.New("rejected")))
 	require.NotContains(t, fmt.Sprintf("%v %+v %s %v", text, struct{ T Text }{text}, err, text.For(false)), "4111")
-	require.Equal(t, "deliver: refused: 4111\uFFFD", Reveal(err))
+	require.Equal(t, "deliver: rejected: 4111\uFFFD", Reveal(err))
 
 	encoded, _ := json.Marshal(text)
 	require.Equal(t, `"NDExMf8="`, string(encoded))

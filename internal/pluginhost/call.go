@@ -66,9 +66,9 @@ func (p *Process) Invoke(ctx context.Context, method string, request, answer any
 	case ctx.Err() != nil:
 		return fmt.Errorf("plugin %s: %s: %w", p.spec.Name, name, ctx.Err())
 	case !time.Now().Before(deadline):
-		p.end(fmt.Errorf("no answer to %s within its timeout of %v", name, p.spec.Timeout))
+		p.end(fmt.Errorf("no response to %s within its timeout of %v", name, p.spec.Timeout))
 	case s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: received message larger"):
-		p.end(fmt.Errorf("its answer to %s has more than %d bytes", name, limit))
+		p.end(fmt.Errorf("its response to %s has more than %d bytes", name, limit))
 	case s.Code() == codes.Unavailable:
 		if loop.Sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
 			p.end(p.Text(s.Message()).Quote(errors.New("its connection broke")))

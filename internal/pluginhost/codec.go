@@ -24,7 +24,7 @@ type codec struct {
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	err := decode(wire.Join(data), v.(proto.Message))
 	if err != nil {
-		c.end(fmt.Errorf("its answer is malformed: %w", err))
+		c.end(fmt.Errorf("its response is malformed: %w", err))
 	}
 	return err
 }

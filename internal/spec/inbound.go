@@ -102,8 +102,8 @@ func (c *Channel) InboundWarnings() (out []string) {
 		return nil
 	}
 	if repeats := repeatsFor[in.Scheme]; c.Dedup.Window < repeats {
-		out = append(out, fmt.Sprintf("dedup.window is %s, but a sender of the scheme %s may repeat a webhook for %s; "+
-			"a later repeat becomes a second event", c.Dedup.Window, in.Scheme, repeats))
+		out = append(out, fmt.Sprintf("dedup.window is %s, but a sender of the scheme %s may retry a webhook for %s; "+
+			"a later retry becomes a second event", c.Dedup.Window, in.Scheme, repeats))
 	}
 	if c.Dedup.Window < in.replayableFor() {
 		out = append(out, fmt.Sprintf("dedup.window is %s, less than twice inbound.tolerance (%s); "+

@@ -210,7 +210,7 @@ func (c *Channel) validateExactlyOnce(p *problems) {
 		e := &c.Emitters[i]
 		path := "emitters[" + e.Name + "]"
 		if e.IdempotentBy == ByNone {
-			p.add(path+".idempotent_by", "none, but exactly-once needs a destination that recognises a repeat by event-id or compaction-id")
+			p.add(path+".idempotent_by", "none, but exactly-once needs a destination that recognises a duplicate by event-id or compaction-id")
 		}
 	}
 }

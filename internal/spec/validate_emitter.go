@@ -68,7 +68,7 @@ func (e *Emitter) validateKind(p *problems, path string) {
 		k.validate(e, p, path)
 	}
 	if e.Kind != KindWebhook && len(e.Classes) > 0 {
-		p.add(path+".classes", "is set, but only a webhook answers with a status")
+		p.add(path+".classes", "is set, but only a webhook responds with a status")
 	}
 }
 
@@ -83,7 +83,7 @@ func (e *Emitter) validateFile(p *problems, path string) {
 
 func (e *Emitter) validateStdout(p *problems, path string) {
 	if e.IdempotentBy != ByNone {
-		p.add(path+".idempotent_by", "%q, but standard output cannot recognise repeats: leave it out or use none", e.IdempotentBy)
+		p.add(path+".idempotent_by", "%q, but standard output cannot recognise duplicates: leave it out or use none", e.IdempotentBy)
 	}
 }
 

@@ -158,7 +158,7 @@ func TestFullFileSystemSaysSo(t *testing.T) {
 	_, err = f.WriteAt([]byte("abc"), 8)
 	require.ErrorIs(t, err, syscall.ENOSPC)
 	_, err = f.WriteAt([]byte("abcdefgh"), 0)
-	require.NoError(t, err, "overwriting takes no room")
+	require.NoError(t, err, "overwriting takes no space")
 	free, err := m.FreeBytes("/d")
 	require.NoError(t, err)
 	require.Equal(t, int64(2), free)

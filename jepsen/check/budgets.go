@@ -55,7 +55,7 @@ func checkBudgets(in Input, f *facts) *Result {
 				continue // of a write whose answer did not arrive
 			}
 			if !strings.HasPrefix(p.invoke.IDs[0], "doomed") {
-				r.fail("%s at %s is a dead letter, and its destination refuses nothing of the kind", p.invoke.IDs[0], s.Position)
+				r.fail("%s at %s is a dead letter, and its destination rejects nothing of the kind", p.invoke.IDs[0], s.Position)
 				continue
 			}
 			r.Numbers["dead letters"]++

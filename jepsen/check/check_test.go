@@ -165,7 +165,7 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 		{"writer's order turned", "writer order", "stands after number", func(in *Input) {
 			in.final("", "orders", func(s []history.Seen) []history.Seen { s[4].ID, s[5].ID = s[5].ID, s[4].ID; return s })
 		}},
-		{"offset gap", "source offsets", "gap or repeat", func(in *Input) { in.final("", "offsets", without(1)) }},
+		{"offset gap", "source offsets", "gap or duplicate", func(in *Input) { in.final("", "offsets", without(1)) }},
 		{"offset beyond the records", "source offsets", "only 3 records", func(in *Input) {
 			in.add("r1", history.Op{F: history.ReadOffset, Channel: "offsets", Source: "s1", Partition: "p0"}, history.OK, history.Op{Offset: &history.Offset{Position: 7}})
 		}},
@@ -233,10 +233,10 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
 			row.Delivered, row.Dead = 9, 1
 		}},
-		{"given up without a refused attempt", "dead letters", "after 1 attempts, of which the destination refused 0", func(in *Input) {
+		{"given up without a rejected attempt", "dead letters", "after 1 attempts, of which the destination rejected 0", func(in *Input) {
 			in.Attempts[7].Status = 200
 		}},
-		{"given up too early", "dead letters", "after 3 attempts, of which the destination refused 3", func(in *Input) {
+		{"given up too early", "dead letters", "after 3 attempts, of which the destination rejected 3", func(in *Input) {
 			in.Attempts[7].Status = 503
 			in.Attempts = append(in.Attempts, in.Attempts[7], in.Attempts[7])
 		}},
@@ -245,7 +245,7 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 			in.Final.Files[0].Sums, in.Final.Files[1].Sums = []string{"t"}, []string{"t"}
 		}},
 		{"dead letter with other bytes", "dead letters", "is not what was sent", func(in *Input) { in.Final.DeadRecords[0].Sum = "t" }},
-		{"answered as a conflict", "set", "held with other content", func(in *Input) { in.Ops[1].Acks[0].Conflict = true }},
+		{"reported as a conflict", "set", "stored with other content", func(in *Input) { in.Ops[1].Acks[0].Conflict = true }},
 		{"booked as delivered, with more dead letters than are listed", "ledger", "n1 says 10 delivered for orders/strict, whose destination kept 9", func(in *Input) {
 			in.Final.Truncated = map[string]bool{"orders": true}
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[1]
@@ -503,7 +503,7 @@ func TestAViolationOutweighsALackOfEvidence(t *testing.T) {
 
 func TestATimeoutOfTheCheckerIsUnknownNotPass(t *testing.T) {
 	r := newResult("x")
-	r.unknown("no answer")
+	r.unknown("no response")
 	require.Equal(t, Unknown, worse(Pass, r))
 	require.Equal(t, Fail, worse(Fail, r))
 }
@@ -618,7 +618,7 @@ func TestDroppedEventsAreJudgedByPosition(t *testing.T) {
 	})
 	require.Contains(t, says(v, "positions"), "w9-1 at 8.1 was shown to t1 as committed and is gone")
 	v = yielded(func(in *Input) { in.final("", "offsets", func(s []history.Seen) []history.Seen { return s[1:] }) })
-	require.Contains(t, says(v, "source offsets"), "gap or repeat")
+	require.Contains(t, says(v, "source offsets"), "gap or duplicate")
 	v = yielded(func(in *Input) {
 		l := in.Final.Ledgers["n2"]["orders"]
 		l.Accepted = 9

@@ -78,7 +78,7 @@ func checkDeliveries(in Input, f *facts) *Result {
 			got[event]++
 		}
 		for _, n := range got {
-			r.Numbers["repeats "+e.Name] += int64(n - 1)
+			r.Numbers["duplicates "+e.Name] += int64(n - 1)
 		}
 		r.Numbers["kept "+e.Name] = int64(len(got))
 		r.Numbers["dead "+e.Name] = int64(len(dead[e.Name]))

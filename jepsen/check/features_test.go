@@ -59,7 +59,7 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		}, func(in *Input) {
 			in.Acts = append(in.Acts, history.Act{Emitter: "files", Receiver: "files", Force: true})
 		}},
-		"a repeat at most once": {"at most once", "again", func(in *Input) {
+		"a duplicate at most once": {"at most once", "again", func(in *Input) {
 			in.hook().AtMostOnce = true
 			in.again(3, second)
 		}, func(in *Input) { in.hook().AtMostOnce = false }},
@@ -68,7 +68,7 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.Acts = []history.Act{{Kind: history.DeliveredJob, From: 59 * second, To: 61 * second, Emitter: "hook", Receiver: "hook",
 				Job: &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1}}}
 		}, func(in *Input) { in.Acts[0].Job.Skipped, in.Acts[0].Job.Gone = 0, 1 }},
-		"a job that gives up for no reason": {"jobs", "nothing refused them", func(in *Input) {
+		"a job that gives up for no reason": {"jobs", "nothing rejected them", func(in *Input) {
 			in.Acts = []history.Act{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
 		}, func(in *Input) { in.again(1, 60*second).Status = 400 }},
 		"a job out of order": {"order per key", "first after", func(in *Input) {
@@ -79,7 +79,7 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.again(1, 10*second)
 			in.Acts = []history.Act{{Kind: history.Pause, Emitter: "hook", To: second, Until: 20 * second}}
 		}, func(in *Input) { in.fault("n1", 0, second) }},
-		"an act without a record": {"audit", "lacks", func(in *Input) {
+		"an action without a record": {"audit", "lacks", func(in *Input) {
 			in.Acts, in.Final.Audited = []history.Act{{Reason: "step 1"}}, []string{"step 11"}
 		}, func(in *Input) { in.Final.Audited = []string{"forced: step 1"} }},
 		"a late event beside another emitter's outage": {"isolation", "had not reached hook", func(in *Input) {

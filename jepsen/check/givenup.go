@@ -80,6 +80,6 @@ func checkGivenUp(r *Result, in Input, f *facts, emitter, event, where string) {
 	case !e.GivesUp:
 		r.fail("%s is a dead letter of %s (%s), which never gives up", event, emitter, where)
 	default:
-		r.fail("%s is a dead letter of %s (%s) after %d attempts, of which the destination refused %d", event, emitter, where, t.all, t.refused)
+		r.fail("%s is a dead letter of %s (%s) after %d attempts, of which the destination rejected %d", event, emitter, where, t.all, t.refused)
 	}
 }

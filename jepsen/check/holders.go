@@ -10,7 +10,7 @@ const inTransit = int64(1e9)
 
 // checkOneHolder verifies that two processes on one bucket never both acknowledge or deliver.
 func checkOneHolder(in Input, f *facts) *Result {
-	r := newResult("one holder")
+	r := newResult("one active node")
 	log := in.Logs["bucket"]
 	if log == nil || log.Problem != "" {
 		r.unknown("the log in the bucket was not read")
@@ -67,7 +67,7 @@ func oneDelivers(r *Result, in Input, holders []oracle.Holder) {
 		if h.Node == a.From {
 			continue
 		}
-		r.Numbers["by a former holder"]++
+		r.Numbers["by a former active node"]++
 		if late[h.Epoch]++; late[h.Epoch] > burst || a.At-max(h.Since, latest(woke[a.From], a.At)) > inTransit {
 			r.fail("%s sent for %s %.1fs after %s had taken over", a.From, a.Emitter, float64(a.At-h.Since)/1e9, h.Node)
 		}

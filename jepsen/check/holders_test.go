@@ -17,11 +17,11 @@ func TestAFormerHolderMayOnlyFinishItsRequests(t *testing.T) {
 		sent, delivered int64
 		want            Status
 	}{
-		"a late answer and a late delivery": {99, 3e9, 20.1e9, Pass},
-		"an entry of the successor":         {100, 3e9, 3e9, Fail},
-		"a request after the takeover":      {99, 13e9, 3e9, Fail},
-		"a delivery after the takeover":     {99, 3e9, 12e9, Fail},
-		"a delivery long after waking":      {99, 3e9, 22e9, Fail},
+		"a late response and a late delivery": {99, 3e9, 20.1e9, Pass},
+		"an entry of the successor":           {100, 3e9, 3e9, Fail},
+		"a request after the takeover":        {99, 13e9, 3e9, Fail},
+		"a delivery after the takeover":       {99, 3e9, 12e9, Fail},
+		"a delivery long after waking":        {99, 3e9, 22e9, Fail},
 	} {
 		in := Input{
 			Logs: map[string]*oracle.Log{"bucket": {Holders: []oracle.Holder{

@@ -82,7 +82,7 @@ func checkAnswers(r *Result, in Input, f *facts) {
 			return a.Kind == history.Spec && a.Channel == op.Channel && a.From <= op.T && sent.T <= a.To
 		})
 		if prompt && !changing && op.Status != http.StatusUnauthorized && !in.Expect.Bucket { // a standby always refuses
-			r.fail("%s refused a write to %s at %v, when no fault acted: %s", op.Node, op.Channel, round(op.T), op.Error)
+			r.fail("%s rejected a write to %s at %v, when no fault acted: %s", op.Node, op.Channel, round(op.T), op.Error)
 		}
 	}
 }

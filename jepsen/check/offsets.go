@@ -67,7 +67,7 @@ func checkOffsets(in Input, f *facts) *Result {
 		slices.Sort(numbers)
 		for i, n := range numbers {
 			if n != uint64(i)+1 {
-				r.fail("%s: record %d where %d is due (gap or repeat)", name, n, i+1)
+				r.fail("%s: record %d where %d is due (gap or duplicate)", name, n, i+1)
 				break
 			}
 		}
@@ -192,7 +192,7 @@ func checkLinearizable(in Input, f *facts) *Result {
 		case porcupine.Illegal:
 			r.fail("%s: %d operations are not linearizable", name, len(partitions[name]))
 		case porcupine.Unknown:
-			r.unknown("%s: no answer for %d operations within %v", name, len(partitions[name]), linearizableBound)
+			r.unknown("%s: no response for %d operations within %v", name, len(partitions[name]), linearizableBound)
 		}
 	}
 	return r.compared(len(partitions), !writesOffsets(in), noOffsets)

@@ -29,7 +29,7 @@ func checkJobs(in Input, f *facts) *Result {
 			r.fail("a %s says %d delivered, but %s has kept %d since its start: %+v", a.Kind, j.Delivered, a.Receiver, len(arrived), *j)
 		}
 		if j.Failed > 0 && !mayFail(in, f, a) {
-			r.fail("a %s for %s counts events as failed, although nothing refused them: %+v", a.Kind, a.Receiver, *j)
+			r.fail("a %s for %s counts events as failed, although nothing rejected them: %+v", a.Kind, a.Receiver, *j)
 		}
 		missing := slices.DeleteFunc(owedBy(in, f, a), func(event string) bool { return arrived[event] })
 		if j.State == "done" && len(missing) > j.Failed+j.Gone+closedElsewhere(in, a) {

@@ -98,7 +98,7 @@ func (c queueCheck) settled(call, answer *history.Op) {
 		// The node may have asked the owner twice, and the lease of its first try may be over.
 		l.ends = min(l.ends, endOf(call))
 	case answer.Status == http.StatusBadRequest && answer.T < l.ends && (acknowledges || m.ackBegun > answer.T):
-		c.fail("P11: %s refused the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(answer.T), answer.Error)
+		c.fail("P11: %s rejected the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(answer.T), answer.Error)
 	case answer.Type == history.Fail:
 	case acknowledges:
 		c.acked[s.ID] = true

@@ -24,7 +24,7 @@ func TestTheCheckOfQueuesFindsEachBrokenPromise(t *testing.T) {
 		"":                     {send, get, {history.ChangeLease, "a", 1, ok}, again, {history.Acknowledge, "a", 2, ok}},
 		"no worker could":      {send},
 		"twice":                {send, get, get, ack},
-		"refused the handle":   {send, get, {history.Acknowledge, "a", 1, http.StatusBadRequest}},
+		"rejected the handle":  {send, get, {history.Acknowledge, "a", 1, http.StatusBadRequest}},
 		"gave it out again":    {send, get, again, ack},
 		"offered it after":     {send, get, ack, again},
 		"the previous message": {send, {history.Enqueue, "b", 0, ok}, get, {history.Receive, "b", 1, ok}, ack},

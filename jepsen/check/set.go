@@ -29,7 +29,7 @@ func checkSet(in Input, f *facts) *Result {
 		for _, a := range p.complete.Acks {
 			if a.Conflict { // one id is one event in this harness, with the same bytes each time
 				r.Numbers["conflicts"]++
-				r.fail("conflict: %s of %s was answered as held with other content, at %s", a.ID, p.invoke.Client, ackPosition(a))
+				r.fail("conflict: %s of %s was reported as stored with other content, at %s", a.ID, p.invoke.Client, ackPosition(a))
 			}
 		}
 	}
@@ -125,7 +125,7 @@ func checkExpected(r *Result, f *facts, k key, s history.Seen, node string) {
 		r.fail("unexpected: %s %s on %s at %s was never sent", k.source, k.id, node, s.Position)
 	case e.ok+e.info+e.open == 0:
 		r.Numbers["denied"]++
-		r.fail("unexpected: %s %s on %s at %s, but every attempt was answered as certainly not committed", k.source, k.id, node, s.Position)
+		r.fail("unexpected: %s %s on %s at %s, but every attempt was reported as certainly not committed", k.source, k.id, node, s.Position)
 	case e.ok == 0:
 		r.Numbers["recovered"]++
 	}
@@ -164,10 +164,10 @@ func checkPositions(in Input, f *facts) *Result {
 		}
 		for i, a := range p.complete.Acks {
 			if i < len(p.invoke.IDs) && a.ID != "" && a.ID != p.invoke.IDs[i] {
-				r.fail("the answer to %s names %s in its place", p.invoke.IDs[i], a.ID)
+				r.fail("the response to %s names %s in its place", p.invoke.IDs[i], a.ID)
 			}
 			if i < len(p.invoke.IDs) {
-				note(key{p.invoke.Channel, "/jepsen/" + p.invoke.Client, p.invoke.IDs[i]}, ackPosition(a), "answer of "+p.invoke.Node)
+				note(key{p.invoke.Channel, "/jepsen/" + p.invoke.Client, p.invoke.IDs[i]}, ackPosition(a), "response of "+p.invoke.Node)
 			}
 		}
 	}
@@ -228,7 +228,7 @@ func rising(r *Result, channel, who string, seen []history.Seen) {
 func checkDivergence(in Input, f *facts) *Result {
 	r := newResult("divergence")
 	if in.Expect.Bucket {
-		return r.leaveOut("only the holder serves reads")
+		return r.leaveOut("only the active node serves reads")
 	}
 	if in.Expect.Swarm && in.Expect.MinFinalRead == 1 {
 		return r.leaveOut("the cluster has one node")

@@ -89,7 +89,7 @@ func checkWindow(r *Result, window, behind time.Duration, id string, answers []p
 		case !isNew && ack.DuplicateOf != was && underWay && longest > window-Tolerance(window):
 			unclear = true // that request was taken after the window
 		case !isNew && ack.DuplicateOf != was:
-			r.fail("%s was taken at %s, and its repeat is called a duplicate of %s", id, was, ack.DuplicateOf)
+			r.fail("%s was taken at %s, and its resend is called a duplicate of %s", id, was, ack.DuplicateOf)
 		case !isNew && shortest >= Forgotten(window)+behind:
 			r.fail("still known: %s was taken at %s, and %v later it is a duplicate; its window is %v (%v to %v of the run)",
 				id, was, shortest.Round(time.Millisecond), window, round(first.invoke.T), round(p.complete.T))

@@ -97,7 +97,7 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 			in.sent(last, "a", history.OK, repeat(5))
 			in.sent(timedWindow, "a", history.OK, at(8))
 		}, ""},
-		"an unknown answer in the window changes nothing": {func(in *timed) {
+		"an unknown response in the window changes nothing": {func(in *timed) {
 			in.sent(0, "a", history.OK, at(5))
 			in.sent(2*time.Second, "a", history.Info)
 			in.sent(last, "a", history.OK, at(8))
@@ -109,7 +109,7 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 			in.sent(last, "a", history.Info)
 			in.sent(later, "a", history.OK, repeat(9))
 		}, ""},
-		"an unknown answer after it may have been the new first": {func(in *timed) {
+		"an unknown response after it may have been the new first": {func(in *timed) {
 			in.sent(0, "b", history.OK, at(4))
 			in.sent(last, "b", history.OK, repeat(4))
 			in.sent(0, "a", history.OK, at(5))
@@ -145,7 +145,7 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 		"late, for its owner went down a moment after it was due": {"doomed-1", 14 * time.Second, func(in *timed) {
 			in.Faults = []history.Fault{{T: int64(11500 * time.Millisecond), Phase: history.Exited, Targets: []string{"n1"}}, {T: int64(12 * time.Second), Phase: history.Started, Targets: []string{"n1"}}}
 		}, ""},
-		"one that its destination takes": {"again-1", 10500 * time.Millisecond, nil, "refuses nothing of the kind"},
+		"one that its destination takes": {"again-1", 10500 * time.Millisecond, nil, "rejects nothing of the kind"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {

@@ -263,5 +263,5 @@ func (n *Container) silent(ctx context.Context) error {
 		return nil
 	}
 	resp.Body.Close()
-	return fmt.Errorf("%s still answers at %s", n.Name, n.URL)
+	return fmt.Errorf("%s still responds at %s", n.Name, n.URL)
 }

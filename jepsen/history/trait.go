@@ -17,12 +17,12 @@ type Trouble string
 
 // The troubles.
 const (
-	Refused    Trouble = "refused"    // 400
-	Failing    Trouble = "failing"    // 500
-	Hanging    Trouble = "hanging"    // no answer
-	Limited    Trouble = "limited"    // 429 with Retry-After, twice
-	Unanswered Trouble = "unanswered" // kept, but the first answer is lost
-	Unwritable Trouble = "unwritable" // 422, which the emitter takes for poison
+	Refused    Trouble = "rejected"    // 400
+	Failing    Trouble = "failing"     // 500
+	Hanging    Trouble = "hanging"     // no answer
+	Limited    Trouble = "limited"     // 429 with Retry-After, twice
+	Unanswered Trouble = "no-response" // kept, but the first answer is lost
+	Unwritable Trouble = "unwritable"  // 422, which the emitter takes for poison
 )
 
 // Act is one request of an operator, with all its repeats. It may have had its effect at any time from From to To.

@@ -16,7 +16,7 @@ func clockFaults() []Fault {
 		Name: "clocks", Nodes: -1, Alone: true, Clocks: true, Bound: clocksBound,
 		What: "the wall clocks are stepped, together or one after the other, forwards or backwards, by 20 s, 10 min, hours, or to 1970; then the leader " +
 			"hands over, is killed, or all nodes are down for 30 s",
-		Confirmed: "the Date of the nodes' answers", begin: stepClocks,
+		Confirmed: "the Date of the nodes' responses", begin: stepClocks,
 	}}
 }
 

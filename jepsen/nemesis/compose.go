@@ -27,10 +27,10 @@ func ContainerFaults() []ContainerFault {
 	return []ContainerFault{
 		{Name: "kill", What: "SIGKILL of a container, the leader's in half of the cases; started again", Confirmed: "the engine has reaped it with code 137",
 			begin: (*control.Container).Kill, undo: (*control.Container).Start, restarts: true},
-		{Name: "pause", What: "every process of a container frozen; later let go on", Confirmed: "the engine says paused, and the node answers nothing",
+		{Name: "pause", What: "every process of a container frozen; later let go on", Confirmed: "the engine says paused, and the node does not respond",
 			begin: (*control.Container).Pause, undo: (*control.Container).Unpause},
 		{Name: "disconnect", What: "a container is taken off its network with all its connections; later brought back under its name",
-			Confirmed: "the engine shows it on no network, and the node answers nothing", begin: (*control.Container).Disconnect, undo: (*control.Container).Connect},
+			Confirmed: "the engine shows it on no network, and the node does not respond", begin: (*control.Container).Disconnect, undo: (*control.Container).Connect},
 	}
 }
 

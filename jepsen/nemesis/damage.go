@@ -26,9 +26,9 @@ func damageFaults() []Fault {
 			Confirmed: "the changed bytes were read back", begin: flipPair},
 		{Name: "stale", Nodes: 1, Alone: true, Damage: true, What: "the node's log and snapshot files are copied; later it is killed, the copies are put back, it is started again",
 			Confirmed: "the files were put back", begin: stale, end: putBack},
-		{Name: "lost-disk", Nodes: 1, Leader: true, Alone: true, Damage: true, What: "the node's data volume is made anew; under its old id it must be refused (exit code 11), then it joins under a new one",
+		{Name: "lost-disk", Nodes: 1, Leader: true, Alone: true, Damage: true, What: "the node's data volume is made anew; under its old id it must be rejected (exit code 11), then it joins under a new one",
 			Confirmed: "exit code 11 was seen", begin: loseDisk},
-		{Name: "replace-all", Nodes: -1, Alone: true, Damage: true, Bound: replaceBound, What: "while destinations refuse, so that deliveries stay pending, and the log is cut behind snapshots, every node loses its data volume in turn and joins anew; each that joined leads and hands its state to the next",
+		{Name: "replace-all", Nodes: -1, Alone: true, Damage: true, Bound: replaceBound, What: "while destinations reject events, so that deliveries stay pending, and the log is cut behind snapshots, every node loses its data volume in turn and joins anew; each that joined leads and hands its state to the next",
 			Confirmed: "exit code 11 was seen of each", begin: replaceAll},
 	}
 }

@@ -10,12 +10,12 @@ import (
 func destinationFaults() []Fault {
 	return []Fault{{
 		Name: "dest-reject", Long: true,
-		What:      "the destination of the emitter that gives up answers 400 to everything: each of its deliveries becomes a dead letter",
-		Confirmed: "the destination counted attempts it refused", begin: refuseAll,
+		What:      "the destination of the emitter that gives up returns 400 to everything: each of its deliveries becomes a dead letter",
+		Confirmed: "the destination counted attempts it rejected", begin: refuseAll,
 	}, {
 		Name: "dest-fail", Long: true,
 		What:      "the destination of one webhook emitter fails in one of nine ways: 503, 400, 429, reset, kept but reset, hang, slow, flaky",
-		Confirmed: "the destination counted attempts it did not answer with 200 (slow: the mode was set)", begin: failDestination, end: countFailures,
+		Confirmed: "the destination counted attempts that did not get 200 (slow: the mode was set)", begin: failDestination, end: countFailures,
 	}}
 }
 

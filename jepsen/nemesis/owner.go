@@ -12,7 +12,7 @@ import (
 func ownerFaults() []Fault {
 	return []Fault{{
 		Name: "owner-cut", Alone: true,
-		What:      "a destination refuses, so that deliveries wait; the owner of its emitter is cut off from the other nodes but not from the destination; when the log has given the emitter to another, the destination is well again: only the new owner may send",
+		What:      "a destination rejects events, so that deliveries wait; the owner of its emitter is cut off from the other nodes but not from the destination; when the log has given the emitter to another, the destination is well again: only the new owner may send",
 		Confirmed: "packets were counted by the rules, and another owner was named", begin: cutOwner, end: countHits,
 	}}
 }

@@ -16,7 +16,7 @@ func loseDisk(ctx context.Context, a *Act) error {
 		a.log(history.Violation, "%s could not be replaced: %v", n.Host, err)
 		return err
 	}
-	a.confirm("%s was refused with exit code %d, and joined as %s", n.Host, control.ExitWiped, n.ID)
+	a.confirm("%s was rejected with exit code %d, and joined as %s", n.Host, control.ExitWiped, n.ID)
 	return nil
 }
 
@@ -41,7 +41,7 @@ func replace(ctx context.Context, a *Act, n *control.Node) error {
 	case exit.Code != control.ExitWiped:
 		a.log(history.Violation, "%s ended with %v on an empty disk, want exit code %d", n.ID, exit, control.ExitWiped)
 	default:
-		a.log(history.Note, "%s was refused with %v", n.ID, exit)
+		a.log(history.Note, "%s was rejected with %v", n.ID, exit)
 	}
 	if err := a.Cluster.LoseDisk(ctx, n); err != nil { // what the refused start left is gone too
 		return err
@@ -119,7 +119,7 @@ func replaceAll(ctx context.Context, a *Act) error {
 			a.log(history.Note, "%v", err)
 		}
 	}
-	a.confirm("%d nodes were refused with exit code %d and joined anew", len(order), control.ExitWiped)
+	a.confirm("%d nodes were rejected with exit code %d and joined anew", len(order), control.ExitWiped)
 	return nil
 }
 

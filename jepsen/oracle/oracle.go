@@ -85,7 +85,7 @@ type Log struct {
 	Node    string  `json:"node"`
 	Entries []Entry `json:"entries"`
 	// Holders is set for a log in a bucket.
-	Holders []Holder `json:"holders,omitempty"`
+	Holders []Holder `json:"active_nodes,omitempty"`
 	// Problem is why the log could not be read to its end; empty when it could.
 	Problem string `json:"problem,omitempty"`
 	// StrayAt is set if Problem names only one sector, after the last whole batch. It is the byte offset of that

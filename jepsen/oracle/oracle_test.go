@@ -33,7 +33,7 @@ func TestAStaleRequestCountsNothing(t *testing.T) {
 }
 
 func TestOrdinalsCountThroughAllRequestsOfAnEntry(t *testing.T) {
-	two := wrote(3, 1, 2, 9, "refused")
+	two := wrote(3, 1, 2, 9, "rejected")
 	two.Commands = append(two.Commands, wrote(3, 1, 2, 1, "kept").Commands...)
 	s := Apply([]Entry{created(2, "c", 100), two})
 	require.Equal(t, []Accepted{{"3.1", "/s", "kept"}}, s.Accepted["c"])

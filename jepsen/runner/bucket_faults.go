@@ -24,7 +24,7 @@ var bucketFaults = map[string]func(*bucketFault, context.Context) error{
 	"kill":        (*bucketFault).kill,
 	"pause":       (*bucketFault).pause,
 	"restart":     (*bucketFault).restart,
-	"holder-cut":  (*bucketFault).cut,
+	"active-cut":  (*bucketFault).cut,
 	"bucket-away": (*bucketFault).away,
 	"put-slow":    func(f *bucketFault, ctx context.Context) error { return f.disturb(ctx, pair.SlowPuts, f.run.o.Time/10) },
 	"put-fail": func(f *bucketFault, ctx context.Context) error {
@@ -53,7 +53,7 @@ func (r *run) playBucket(ctx context.Context) error {
 	}
 	for i := 0; ; i++ {
 		f := &bucketFault{run: r, id: i + 1, kind: kinds[order[i%len(kinds)]]}
-		if !f.within(ctx, "holder and standby", boundReady, f.findRoles) || i >= len(kinds) && time.Since(began) > r.o.Time {
+		if !f.within(ctx, "active node and standby", boundReady, f.findRoles) || i >= len(kinds) && time.Since(began) > r.o.Time {
 			return nil
 		}
 		f.log(history.Begin, "")
@@ -100,7 +100,7 @@ func (f *bucketFault) awaitTakeOver(ctx context.Context) {
 }
 
 func (f *bucketFault) awaitFenced(ctx context.Context) {
-	f.within(ctx, "former holder exits", boundLeader, func(context.Context) error {
+	f.within(ctx, "former active node exits", boundLeader, func(context.Context) error {
 		if exit, _ := f.holder.LastExit(); exit.Code != pair.ExitFenced {
 			return fmt.Errorf("%s has not exited with code %d", f.holder.Name, pair.ExitFenced)
 		}
@@ -139,7 +139,7 @@ func (f *bucketFault) pause(ctx context.Context) error {
 		deleted = f.standby.Proxy.Collected.Load()
 		pause(ctx, 300*time.Millisecond)
 		if deleted == before || deleted != f.standby.Proxy.Collected.Load() {
-			return errors.New("the new holder has not finished deleting log objects")
+			return errors.New("the new active node has not finished deleting log objects")
 		}
 		return nil
 	})

@@ -38,7 +38,7 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 			}
 			for id, position := range first {
 				if repeat[id] != position {
-					return fmt.Errorf("%s: %s was first at %s, the answer says %s", when, id, position, repeat[id])
+					return fmt.Errorf("%s: %s was first at %s, the response says %s", when, id, position, repeat[id])
 				}
 			}
 			l, err := r.anyLedger(bounded, workload.Offsets)

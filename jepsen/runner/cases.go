@@ -31,7 +31,7 @@ func Cases() []Case {
 	return []Case{
 		{"power-off-all", "under load, power-off of all nodes at staggered times; then two come back, in every pairing and order, or all at once: a leader with the newest log in 15s, nothing acked lost, the third joins, terms rise by 5 at most", powerOffAll},
 		{"isolated-follower", "a follower is isolated, then healed: no change of leader or term, no gap between acks above 500ms", isolatedFollower},
-		{"lasting-dedup", "an id is refused as a duplicate, with the position of the first, before a restart, after a rolling restart, after its log is gone, and from a leader that joined with an empty disk and got a snapshot", lastingDedup},
+		{"lasting-dedup", "an id is reported as a duplicate, with the position of the first, before a restart, after a rolling restart, after its log is gone, and from a leader that joined with an empty disk and got a snapshot", lastingDedup},
 	}
 }
 

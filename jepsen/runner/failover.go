@@ -118,7 +118,7 @@ func (r *run) lookAll(ctx context.Context) (term uint64, err error) {
 		for _, c := range r.clients {
 			obs := r.obs.Look(ctx, c)
 			if !obs.Up {
-				return fmt.Errorf("%s does not answer", c.Node)
+				return fmt.Errorf("%s does not respond", c.Node)
 			}
 			r.obs.Note(obs)
 			term = max(term, obs.Term)

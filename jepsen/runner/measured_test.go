@@ -93,7 +93,7 @@ func TestTheGapOfAHandOverIsMeasuredUntilAnotherLeads(t *testing.T) {
 	require.EqualValues(t, -1, g.took(), "no other leader has accepted a write yet")
 	require.False(t, g.acked(30*ms, false))
 	require.False(t, g.acked(2030*ms, false))
-	require.False(t, g.acked(2025*ms, false), "answers may overtake each other")
+	require.False(t, g.acked(2025*ms, false), "responses may overtake each other")
 	require.True(t, g.acked(2100*ms, true))
 	require.True(t, g.acked(9000*ms, true))
 	require.Equal(t, 2000*ms, g.took())

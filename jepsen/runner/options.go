@@ -68,7 +68,7 @@ func Workloads() map[string]string {
 	return map[string]string{
 		"mixed":   "writers with order per key, writers whose destination gives up, source-offset writers, readers everywhere",
 		"events":  "the same without source offsets",
-		"orders":  "writers with order per key, only: while their destinations refuse all that is written is needed, so none of it is carried and the floor stands",
+		"orders":  "writers with order per key, only: while their destinations reject all that is written is needed, so none of it is carried and the floor stands",
 		"letters": "writers whose destination gives up, only: no file emitter, so that nothing but the log syncs the data volume",
 		"offsets": "source-offset writers and linearizable reads only",
 		"queues":  "senders and workers of three queues, beside the writers of orders; only on the harness's own cluster",

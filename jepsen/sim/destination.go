@@ -27,7 +27,7 @@ var destinationFaults = []kind{
 	{name: "dest-reject", targets: withDestination, do: outage(reaction{status: http.StatusBadRequest})},
 	{name: "dest-hang", targets: withDestination, do: outage(reaction{takes: time.Hour})},
 	{name: "dest-slow", targets: withDestination, do: outage(reaction{kept: true, status: http.StatusOK, takes: time.Second})},
-	{name: "dest-unanswered", targets: withDestination, do: outage(reaction{kept: true})},
+	{name: "dest-no-response", targets: withDestination, do: outage(reaction{kept: true})},
 	{name: "dest-limit", targets: withDestination, do: outage(reaction{status: http.StatusTooManyRequests, retryAfter: time.Second})},
 	{name: "gap", targets: withSource, do: gap, harmless: true},
 }

@@ -17,7 +17,7 @@ import (
 const (
 	ownerChangedDuringJob = "an emitter changed its owner during a job"
 	scheduleDelivered     = "the schedule delivered a dead letter after an outage"
-	floodRefused          = "a channel had its share of the dead letters"
+	floodRefused          = "a channel had its quota of the dead letters"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
 )
 
@@ -35,7 +35,7 @@ var loggedStates = map[string]string{
 	"disk nearly full: reserve released":            "a full disk released its reserve",
 	"the cluster's time was read from the voters":   "a leader asked the voters for the time",
 	"dead letters rebuilt in the volume":            "a new owner rebuilt dead letters from the log",
-	"cannot write dead letters; emitter is blocked": "an emitter was held for lack of room",
+	"cannot write dead letters; emitter is blocked": "an emitter was blocked for lack of space",
 	"lease lost; emitter paused":                    "an owner lost its lease",
 	"dead letter closed as filtered":                "a replay closed poison as filtered",
 	"source stopped at a gap":                       "a source stopped at a gap",
@@ -45,9 +45,9 @@ var loggedStates = map[string]string{
 const installLine = "a snapshot was installed"
 
 var exitStates = map[int]string{
-	datadir.ExitFenced:  "a former holder of the bucket was fenced",
+	datadir.ExitFenced:  "a former active node of the bucket was fenced",
 	datadir.ExitDisk:    "a node exited after a disk fault",
-	datadir.ExitForeign: "a wiped node was refused",
+	datadir.ExitForeign: "a wiped node was rejected",
 }
 
 // answerStates maps "ACT of STATE: STATUS" in an operator's answer to its state.

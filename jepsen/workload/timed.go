@@ -58,7 +58,7 @@ type Repeats struct {
 
 // NewRepeats opens its history.
 func NewRepeats(env *Env, window time.Duration) (*Repeats, error) {
-	out, err := history.Create[history.Op](filepath.Join(env.Dir, "repeats.jsonl"))
+	out, err := history.Create[history.Op](filepath.Join(env.Dir, "resends.jsonl"))
 	return &Repeats{env, window, out}, err
 }
 

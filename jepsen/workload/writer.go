@@ -69,7 +69,7 @@ func (w *Writer) Run(stop, last context.Context) error {
 		if w.rec.random.IntN(resendEvery) == 0 && len(w.sent) > 0 && stop.Err() == nil {
 			again := w.sent[w.rec.random.IntN(len(w.sent))]
 			if !w.settle(last, again) {
-				w.rec.env.gaveUp(fmt.Sprintf("%s at the repeat of %s of %s", w.rec.name, again.ids[0], w.channel))
+				w.rec.env.gaveUp(fmt.Sprintf("%s at the resend of %s of %s", w.rec.name, again.ids[0], w.channel))
 			}
 		}
 		w.rec.env.think(stop, w.think/2+time.Duration(w.rec.random.Int64N(int64(w.think)+1)))
@@ -166,9 +166,9 @@ func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, q
 	if a.Outcome == client.Done {
 		var answer client.IngestAnswer
 		if err := json.Unmarshal(a.Body, &answer); err != nil {
-			a.Outcome, a.Err = client.Unknown, fmt.Errorf("answer: %w", err)
+			a.Outcome, a.Err = client.Unknown, fmt.Errorf("response: %w", err)
 		} else if len(answer.Events) != want {
-			a.Outcome, a.Err = client.Unknown, fmt.Errorf("answer names %d events of %d: %.200s", len(answer.Events), want, a.Body)
+			a.Outcome, a.Err = client.Unknown, fmt.Errorf("response names %d events of %d: %.200s", len(answer.Events), want, a.Body)
 		}
 		op.Index, op.Acks = answer.Index, answer.Events
 	}

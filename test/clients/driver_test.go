@@ -234,7 +234,7 @@ func (d *driver) enqueueMany(prefix string, count int, c command) (ids []string)
 		ids = append(ids, c.ID)
 		require.NoError(d.t, d.tell(d.event(c)))
 	}
-	d.until("room for all events", func() bool { return d.returned == d.commands })
+	d.until("space for all events", func() bool { return d.returned == d.commands })
 	return ids
 }
 

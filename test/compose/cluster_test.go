@@ -172,7 +172,7 @@ func (p *project) cutOff(s *sent) (maybe int) {
 	require.NoError(p.t, err)
 	out, err := p.feed(s.lines(1), "docker", "exec", "-i", "-e", "PENSTOCK_TOKEN="+strings.TrimSpace(string(token)), id, "penstock", "send", "orders", "--retry-for", "1s", "--timeout", "2s")
 	require.Error(p.t, err, "a node without a majority acknowledged: %s", out)
-	require.NotContains(p.t, err.Error(), "no valid token", "it must not be the token that was refused")
+	require.NotContains(p.t, err.Error(), "no valid token", "it must not be the token that was rejected")
 	_, err = p.output("docker", "exec", id, "penstock", "health", "--ready")
 	require.Error(p.t, err, "a node without a majority is not ready")
 

@@ -43,10 +43,10 @@ func findEngine(t *testing.T) (*engine, error) {
 		return e, nil
 	}
 	if os.Getuid() != 0 {
-		return nil, errors.New("no engine answers, and only root can start one")
+		return nil, errors.New("no engine responds, and only root can start one")
 	}
 	if _, err := exec.LookPath("dockerd"); err != nil {
-		return nil, errors.New("no engine answers, and there is no dockerd to start")
+		return nil, errors.New("no engine responds, and there is no dockerd to start")
 	}
 	return e, e.startPrivate(t)
 }

@@ -192,7 +192,7 @@ http {
 	require.NoError(c.t, err)
 	c.t.Cleanup(p.Kill)
 	proxy := c.client(c.proxy)
-	eventually(c.t, "nginx answers", func() error {
+	eventually(c.t, "nginx responds", func() error {
 		if err := proxy.Alive(c.t.Context()); !client.NotFound(err) {
 			return fmt.Errorf("want 404 outside the prefix, got %w", err)
 		}

@@ -41,7 +41,7 @@ func TestABrowserCanDoEverythingThatTheConsoleOffers(t *testing.T) {
 
 	s.b.run("a token logs in, and the first page names each cause", s.loginByToken)
 	s.b.run("every page is accessible, and fits a phone", s.tour)
-	s.b.run("a viewer can do nothing, and sees no payload or answer", s.viewer)
+	s.b.run("a viewer can do nothing, and sees no payload or response", s.viewer)
 	s.b.run("a refresh moves nothing that a person holds", s.holding)
 	s.b.run("a job is paused, resumed and cancelled", s.controlJob)
 	s.b.run("a group is exported, tried, replayed and discarded", s.deadLetters)
@@ -194,7 +194,7 @@ func (s *story) otherSite(t *testing.T) {
 	}))
 	defer site.Close()
 	b.open(site.URL) // another port of the same host, so the browser does send the cookie
-	eventually(t, "the browser refuses the frame", func() error {
+	eventually(t, "the browser rejects the frame", func() error {
 		if all := b.takeComplaints(); !strings.Contains(fmt.Sprint(all), "frame-ancestors") {
 			return fmt.Errorf("it has said %q", all)
 		}

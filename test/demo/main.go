@@ -190,7 +190,7 @@ func (d *demo) sendThroughFailover(ctx context.Context) (time.Duration, error) {
 	if err := leader.waitReady(ctx, 20*time.Second); err != nil {
 		return 0, err
 	}
-	d.say("all %d events acknowledged (%d requests repeated by id); %s is back", d.writer.acked(), d.writer.retries, leader.ID)
+	d.say("all %d events acknowledged (%d requests retried by id); %s is back", d.writer.acked(), d.writer.retries, leader.ID)
 	return failover, nil
 }
 

@@ -149,7 +149,7 @@ func (a *abuse) raw(t *testing.T, addr string, send ...[]byte) string {
 	b := make([]byte, 4096)
 	n, err := io.ReadAtLeast(c, b, 12)
 	if ne, ok := err.(net.Error); ok && ne.Timeout() {
-		t.Errorf("%s: no answer and no end within 20 s", addr)
+		t.Errorf("%s: no response and no end within 20 s", addr)
 	}
 	line, _, _ := bytes.Cut(b[:n], []byte("\r\n"))
 	return string(line)

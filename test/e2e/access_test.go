@@ -164,7 +164,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	leader = g.leader()
 	k.write(leader.id, "producer")
 	leader.signal(syscall.SIGHUP)
-	eventually(t, 10*time.Second, "the leader refuses", func() error {
+	eventually(t, 10*time.Second, "the leader rejects the token", func() error {
 		if status, answer := send(leader); status != 401 {
 			return fmt.Errorf("%d %s", status, answer)
 		}
@@ -189,7 +189,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 		k.write(p.id, "producer")
 	}
 	for _, p := range g.nodes {
-		eventually(t, 10*time.Second, p.id+" refuses", func() error {
+		eventually(t, 10*time.Second, p.id+" rejects the token", func() error {
 			if status, answer := send(p); status != 401 {
 				return fmt.Errorf("%d %s", status, answer)
 			}
@@ -203,7 +203,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	})
 	require.GreaterOrEqual(t, put, 0, "%+v", acts)
 	require.Equal(t, []string{"orders"}, acts[put].IDs)
-	require.True(t, slices.ContainsFunc(acts, func(r apitype.AuditRecord) bool { return r.Actor == "viewer" && r.Result == "rejected" }), "refused acts are recorded")
+	require.True(t, slices.ContainsFunc(acts, func(r apitype.AuditRecord) bool { return r.Actor == "viewer" && r.Result == "rejected" }), "rejected actions are recorded")
 	for _, p := range g.nodes {
 		log, err := os.ReadFile(p.logTo)
 		require.NoError(t, err)

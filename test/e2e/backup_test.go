@@ -38,16 +38,16 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 	ctx, old, hook := t.Context(), startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"}), startReceiver(t)
 	c := old.client()
 	for name, emitter := range map[string]string{
-		"orders":  fileEmitter("files", "out", `"batch":{"events":50,"bytes":"1MiB","linger":"100ms"}`),
-		"refused": webhookEmitter("hook", hook.url(), `"dead_letter":{"max_retries":0}`),
+		"orders":   fileEmitter("files", "out", `"batch":{"events":50,"bytes":"1MiB","linger":"100ms"}`),
+		"rejected": webhookEmitter("hook", hook.url(), `"dead_letter":{"max_retries":0}`),
 	} {
 		_, err := c.PutChannel(ctx, name, channelSpec(name, "", emitter), client.PutOptions{})
 		require.NoError(t, err)
 	}
 	require.NoError(t, c.PauseEmitter(ctx, "orders", "files", true, "build a backlog"))
 	hook.answer(http.StatusBadRequest)
-	sendByID(t, c, "refused", batch("dead", 0, 1))
-	waitDelivered(t, c, "refused", time.Minute)
+	sendByID(t, c, "rejected", batch("dead", 0, 1))
+	waitDelivered(t, c, "rejected", time.Minute)
 	hook.answer(http.StatusOK)
 
 	w := startWriters(t, "orders", old.addresses(), 4, 5)
@@ -70,7 +70,7 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 	restored := runOnBackup(t, backup, "restore", "--from", "-", "--config", first.config)
 	require.Equal(t, verified.StateHash, restored.StateHash)
 	require.NotEqual(t, verified.ClusterID, restored.NewClusterID)
-	require.Equal(t, []string{"refused/hook"}, restored.Paused)
+	require.Equal(t, []string{"rejected/hook"}, restored.Paused)
 	for _, p := range fresh.nodes {
 		p.start()
 	}
@@ -83,7 +83,7 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 
 	c = fresh.client()
 	eventually(t, time.Minute, "resume", func() error { return c.PauseEmitter(ctx, "orders", "files", false, "") })
-	eventually(t, time.Minute, "resume", func() error { return c.PauseEmitter(ctx, "refused", "hook", false, "") })
+	eventually(t, time.Minute, "resume", func() error { return c.PauseEmitter(ctx, "rejected", "hook", false, "") })
 	waitDelivered(t, c, "orders", time.Minute)
 	delivered := deliveredFiles(t, fresh, "out")
 	for id := range acked {

@@ -134,7 +134,7 @@ func TestBucketMeasureTakeOver(t *testing.T) {
 		holder.signal(signal)
 		standby.sendAt(i + 1)
 		took := time.Since(began)
-		t.Logf("holder %s: the standby acknowledges after %.1f s", signal, took.Seconds())
+		t.Logf("active node %s: the standby acknowledges after %.1f s", signal, took.Seconds())
 		if os.Getenv("PENSTOCK_FULL") == "1" {
 			assert.Less(t, took, limits[signal])
 		}

@@ -82,7 +82,7 @@ func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
 	require.Equal(t, 503, status)
 	require.Contains(t, answer, `"committed":"no"`)
 	_, err := newClient(t, b.http, a.http).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
-	require.NoError(t, err, "the client goes on to the holder")
+	require.NoError(t, err, "the client goes on to the active node")
 	g.awaitOutput(`\nn1 +active +ready.*\nn2 +standby +ready`, "status")
 
 	w := startWriters(t, "orders", g.addresses(), 4, 10)
@@ -179,7 +179,7 @@ func TestBucketFencesAPausedHolderWhichReturnsAsStandby(t *testing.T) {
 	a.waitReady(time.Minute)
 	a.holdsAll(w.halt())
 	ledger := waitDelivered(t, a.client(), "orders", time.Minute)
-	require.EqualValues(t, 3, ledger.Emitters[0].Epoch, "each holder delivers in an epoch of its own")
+	require.EqualValues(t, 3, ledger.Emitters[0].Epoch, "each active node delivers in an epoch of its own")
 }
 
 func bucketAway(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(503) }
@@ -199,7 +199,7 @@ func TestBucketOutageIsNotTreatedAsADiskFailure(t *testing.T) {
 	server.Inject(bucketAway)
 	status, _ := p.do("GET", "/v1/channels/orders/offsets", "", nil)
 	require.Equal(t, 503, status, "a read needs the bucket even if nothing waits for it")
-	eventually(t, 10*time.Second, "an idle holder loses its lease", func() error {
+	eventually(t, 10*time.Second, "an idle active node loses its lease", func() error {
 		if _, answer := p.do("GET", "/v1/cluster", "", nil); !strings.Contains(answer, `"lease":false`) {
 			return errors.New(answer)
 		}

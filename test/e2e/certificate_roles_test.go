@@ -72,7 +72,7 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 		t.Helper()
 		c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: clients[as]}}
 		defer c.CloseIdleConnections()
-		eventually(t, time.Minute, "an answer of "+p.id, func() error {
+		eventually(t, time.Minute, "a response of "+p.id, func() error {
 			req, err := http.NewRequest(method, "https://"+p.http+path, strings.NewReader(body))
 			require.NoError(t, err)
 			req.Header = http.Header{"Content-Type": {"application/json"}, "Origin": origin}

@@ -169,11 +169,11 @@ func (c crowd) attack(t *testing.T) {
 	attacked := g.honestly(t, k.tokens["producer"], time.Duration(scale(t, 15, 4))*time.Second)
 	for _, p := range g.nodes {
 		status, answer := p.ask("", "GET", "/readyz", "")
-		require.Equal(t, 200, status, "a probe is answered, and the node has its lease: %s", answer)
+		require.Equal(t, 200, status, "a probe gets a response, and the node has its lease: %s", answer)
 	}
 	cancel()
 
-	t.Logf("the crowd was answered %v", <-answers)
+	t.Logf("the crowd got %v", <-answers)
 	t.Logf("normal:   %s", normal)
 	t.Logf("attacked: %s", attacked)
 	require.Less(t, slices.Max(attacked), 2*time.Second)

@@ -173,7 +173,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 
 	b.receiver.Script("it")
 	through := b.other(lost, next).client() // not the owner: it is forwarded
-	res, err := through.Replay(context.Background(), apitype.ActionRequest{IDs: append([]string{"0123"}, b.ids...), Reason: "mended"})
+	res, err := through.Replay(context.Background(), apitype.ActionRequest{IDs: append([]string{"0123"}, b.ids...), Reason: "fixed"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"delivered": 30, "not_found": 1}, res.Counts, "%v", res.Results)
 	b.sameIDs()

@@ -68,7 +68,7 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 	flat := watchMemory(t, g, full, &wg)
 	wg.Wait()
 	refused.Range(func(status, answer any) bool {
-		t.Errorf("an answer was %v: %v", status, answer)
+		t.Errorf("a response was %v: %v", status, answer)
 		return true
 	})
 	flat()

@@ -202,8 +202,8 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	b.receiver.Script("reset")
 	b.receiver.Script("loop")
 	b.receiver.Script("hang")
-	put("unknown-host", b.web+"/hook/mended")
-	put("certificate", b.web+"/hook/mended")
+	put("unknown-host", b.web+"/hook/fixed")
+	put("certificate", b.web+"/hook/fixed")
 	for name := range rows {
 		eventually(t, 60*time.Second, name+" is delivered", func() error {
 			d := delivery(name, "one")
@@ -250,7 +250,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		res, err := asked.Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "mended"})
+		res, err := asked.Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
 		t.Logf("the replay whose owner died: %v %v", res.Counts, err)
 	}()
 	eventually(t, 20*time.Second, "20 are sent", func() error {
@@ -278,7 +278,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	})
 	require.Greater(t, resolved, 10, "events delivered before the crash are not sent again")
 	b.sameIDs()
-	require.LessOrEqual(t, len(b.receiver.Received("it")), 50+4+sentBefore-20, "only replays in flight may repeat")
+	require.LessOrEqual(t, len(b.receiver.Received("it")), 50+4+sentBefore-20, "only replays in flight may arrive twice")
 	require.Len(t, b.receiver.Received("two"), 50, "the other destinations see nothing of it")
 	require.Len(t, b.receiver.Received("three"), 50)
 	unknown := false
@@ -317,7 +317,7 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	}
 	check := func(channel string, slow, failing int) {
 		arrivalIll, ackIll := phase(channel, slow, failing)
-		t.Logf("p99 of arrivals %v, beside %d slow and %d failing %v; of answers %v, %v", arrival, slow, failing, arrivalIll, ack, ackIll)
+		t.Logf("p99 of arrivals %v, beside %d slow and %d failing %v; of responses %v, %v", arrival, slow, failing, arrivalIll, ack, ackIll)
 		require.LessOrEqual(t, arrivalIll, 2*max(arrival, floor), channel)
 		require.LessOrEqual(t, ackIll.Seconds(), answers*max(ack, floor).Seconds(), channel)
 		l, err := b.c.Ledger(context.Background(), channel)

@@ -94,7 +94,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	b.receiver.Script("it")
 	ids := []string{b.ids[0], b.ids[1], b.ids[1], foreign, "no id at all", b.ids[2]}
 	eventually(t, 30*time.Second, "the emitter runs again", func() error {
-		res = b.replay(apitype.ActionRequest{IDs: ids, Reason: "mended"})
+		res = b.replay(apitype.ActionRequest{IDs: ids, Reason: "fixed"})
 		if s := statusOf(res)[b.ids[1]]; s == "failed" { // certainly not sent: it is starting
 			return fmt.Errorf("%v", res.Results)
 		}
@@ -110,10 +110,10 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 		sum += n
 	}
 	require.Equal(t, len(ids), sum)
-	require.Len(t, b.receiver.Received("it"), 2, "a repeated id is sent once")
+	require.Len(t, b.receiver.Received("it"), 2, "a duplicate id is sent once")
 	raw, err := json.Marshal(res)
 	require.NoError(t, err)
-	require.NotContains(t, string(raw), `"writer"`, "no payload in the answer")
+	require.NotContains(t, string(raw), `"writer"`, "no payload in the response")
 	acts := b.trail("dlq.replay")
 	require.Equal(t, res.RequestID, acts[0].RequestID)
 	require.Equal(t, "failure", acts[0].Result, "not all were delivered")
@@ -241,7 +241,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	}
 	done := make(chan result, 1)
 	go func() {
-		res, err := asked.client().Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "mended"})
+		res, err := asked.client().Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
 		done <- result{res, err}
 	}()
 	eventually(t, 20*time.Second, "attempts are under way", func() error {
@@ -252,7 +252,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	})
 	leader.kill()
 	r := <-done
-	require.NoError(t, r.err, "the request was begun, and is answered")
+	require.NoError(t, r.err, "the request was begun, and gets a response")
 	require.Len(t, r.res.Results, 12)
 	for _, s := range r.res.Results {
 		require.Contains(t, []string{"delivered", "failed", "unknown"}, s.Status, "%v", r.res.Results)

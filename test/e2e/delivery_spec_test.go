@@ -173,6 +173,6 @@ func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	}
 	before := settled().Discarded
 	send(1)
-	require.Equal(t, before, settled().Discarded, "there was room")
+	require.Equal(t, before, settled().Discarded, "there was space")
 	require.InDelta(t, du(), n.metric("penstock_dlq_size_bytes"), 4096)
 }

@@ -200,7 +200,7 @@ func TestNodeCleansUpADirtyVolume(t *testing.T) {
 		}
 	}
 	require.NotZero(t, sealed, "%v", files)
-	require.Equal(t, 1, strings.Count(volumeText(n), "rebuilt from the log"), "only the torn record is rebuilt, and the others keep the destination's answer")
+	require.Equal(t, 1, strings.Count(volumeText(n), "rebuilt from the log"), "only the torn record is rebuilt, and the others keep the destination's response")
 
 	b.receiver.Script("it")
 	for id := range want {
@@ -305,7 +305,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	for _, p := range b.nodes {
 		require.NoError(t, os.Remove(filler(p)))
 	}
-	allDead("it goes on when there is room")
+	allDead("it goes on when there is space")
 
 	owner := b.owner(nil)
 	// The file system becomes read-only, so newly opened files cannot be written.
@@ -335,7 +335,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 		}
 		return nil
 	})
-	eventually(t, time.Minute, "the mended volume works again", func() error {
+	eventually(t, time.Minute, "the fixed volume works again", func() error {
 		if b, err := os.ReadFile(owner.logTo); err != nil || !bytes.Contains(b, []byte("dead-letter volume works again")) {
 			return fmt.Errorf("the node has not reported it: %v", err)
 		}

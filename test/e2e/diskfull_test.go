@@ -95,7 +95,7 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	}
 	// Every node refuses with the reason, and reports it in readiness and metrics.
 	for _, p := range g.nodes {
-		eventually(t, 20*time.Second, p.id+" refuses with 507", func() error {
+		eventually(t, 20*time.Second, p.id+" returns 507", func() error {
 			status, answer := p.post("/v1/channels/full/events", batchType, batch("full", 1_000_000, 1))
 			if status != http.StatusInsufficientStorage || !strings.Contains(answer, "storage-full") {
 				return fmt.Errorf("%d %s", status, answer)
@@ -162,6 +162,6 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	for id := range acked {
 		require.Positive(t, delivered[id], "%s was acknowledged", id)
 	}
-	require.Len(t, delivered, len(acked), "refused events were not stored")
+	require.Len(t, delivered, len(acked), "rejected events were not stored")
 	waitApplied(t, g)
 }

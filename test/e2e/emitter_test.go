@@ -70,7 +70,7 @@ func TestRefusingDestinationSlowsNoOther(t *testing.T) {
 		require.Zero(t, e.Dead, e.Emitter)
 	}
 	ratio := medianOf(with) / medianOf(without)
-	t.Logf("events a second with the other destination up %.0f, refusing %.0f; ratio of medians %.2f", without, with, ratio)
+	t.Logf("events a second with the other destination up %.0f, rejecting %.0f; ratio of medians %.2f", without, with, ratio)
 	// Three runs of 3 s on a busy machine are noisier than five of 10 s, so only the full form checks the exact claim.
 	require.GreaterOrEqual(t, ratio, float64(scale(t, 90, 60))/100)
 }

@@ -65,8 +65,8 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.NotEmpty(t, d.Owner)
 
 	hook.answer(410)
-	send("refused", "three")
-	d = until("refused", "dead")
+	send("rejected", "three")
+	d = until("rejected", "dead")
 	require.Equal(t, "permanent", d.LastClass)
 	require.Equal(t, 410, d.LastStatus)
 	require.NotEmpty(t, d.DeadLetterID)
@@ -81,7 +81,7 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.False(t, again.Events[0].Conflict)
 	require.True(t, send("good", "other").Events[0].Conflict, "the same id with other content")
 
-	stdout, _ := g.run(0, "", "explain", "refused")
+	stdout, _ := g.run(0, "", "explain", "rejected")
 	require.Contains(t, stdout, "dead")
 	require.Contains(t, stdout, d.DeadLetterID)
 }

@@ -167,13 +167,13 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	follow(n, n)
 
 	dest.locked(func() {
-		t.Logf("%d events in %s, %d repeated", n, time.Since(began).Round(time.Second), dest.repeats)
+		t.Logf("%d events in %s, %d redelivered", n, time.Since(began).Round(time.Second), dest.repeats)
 		require.Equal(t, n, len(dest.batchOf))
 		for i := range n {
 			require.NotEmpty(t, dest.batchOf[fmt.Sprint("k-", i)], "event %d", i)
 		}
 		require.Positive(t, dest.repeats)
-		require.Zero(t, dest.changed, "repeats with another batch id")
+		require.Zero(t, dest.changed, "duplicates with another batch id")
 	})
 	g.run(0, "", "job", "show", job.ID, "--wait")
 	require.EqualValues(t, n, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)

@@ -183,7 +183,7 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 	answer := make([]byte, 4096)
 	upload.SetReadDeadline(time.Now().Add(time.Second))
 	n, _ := upload.Read(answer)
-	require.Contains(t, string(answer[:n]), " 503 ", "the upload got a definite answer")
+	require.Contains(t, string(answer[:n]), " 503 ", "the upload got a definite response")
 	owner.start()
 	owner.waitReady(20 * time.Second)
 	return took

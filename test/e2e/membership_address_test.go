@@ -216,7 +216,7 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	old := g.add("n5")
 	g.leave(old)
 	old.start()
-	eventually(t, 20*time.Second, "the node logs why it is refused", func() error {
+	eventually(t, 20*time.Second, "the node logs why it is rejected", func() error {
 		if log := tailOf(old.logTo, 1<<16); !strings.Contains(log, "gossip key") {
 			return errors.New(log)
 		}

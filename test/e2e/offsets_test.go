@@ -128,7 +128,7 @@ func TestOffsetsTableLetsASourceResumeWhenTheWholeClusterIsGone(t *testing.T) {
 	for i, e := range after {
 		require.Equal(t, strconv.Itoa(resumed+1+i), e.id)
 	}
-	t.Logf("%d records before, %d after, %d repeats under the same ids, no gap; from:\n%s", len(before), len(after), repeats, out)
+	t.Logf("%d records before, %d after, %d duplicates under the same ids, no gap; from:\n%s", len(before), len(after), repeats, out)
 
 	next.run(1, "", "offsets", "publish", "--all")
 	require.Equal(t, resumed, table.position())
@@ -242,7 +242,7 @@ func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextHolder(t *testing.
 	require.Equal(t, http.StatusGatewayTimeout, status, answer)
 	a.kill()
 	a.loseDisks()
-	require.Equal(t, 1, table.position(), "the entry was only on the holder's disk")
+	require.Equal(t, 1, table.position(), "the entry was only on the active node's disk")
 
 	bucket.Inject(nil)
 	b := g.add("n2")

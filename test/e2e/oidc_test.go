@@ -59,7 +59,7 @@ func (c ssoCluster) setRoles(p *process, roles string) {
 func (p *process) expect(want int, token, method, path, body string) (answer string) {
 	p.g.t.Helper()
 	var status int
-	eventually(p.g.t, time.Minute, "an answer of "+p.id, func() error {
+	eventually(p.g.t, time.Minute, "a response of "+p.id, func() error {
 		if status, answer = p.ask(token, method, path, body); status != want && (status == 503 || status == 504) {
 			return fmt.Errorf("%d %s", status, answer)
 		}
@@ -114,7 +114,7 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 
 	// Only the leader restricts the shop to a source. The loop follows a change of leader.
 	var restricted *process
-	eventually(t, time.Minute, "the leader refuses a request that a follower allows", func() error {
+	eventually(t, time.Minute, "the leader rejects a request that a follower allows", func() error {
 		if leader := c.leader(); leader != restricted {
 			if restricted != nil {
 				c.setRoles(restricted, oidcRoles)

@@ -87,7 +87,7 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	shown, _ := o.run(0, "", "channel", "show", "orders")
 	require.Regexp(t, `backlog of dead +1[56] MiB +24 MiB +\d+ \w+ +the oldest events become dead letters`, shown)
 
-	o.sendUntil("the channel has its share of the log", func(status int) bool { return status == 429 })
+	o.sendUntil("the channel has its quota of the log", func(status int) bool { return status == 429 })
 	require.InDelta(t, 16*32, o.acked, 32, "half of a log of 32 segments")
 	require.Greater(t, o.nodes[0].metric("penstock_retention_pinned_ratio"), 0.9, "PenstockLogHalfPinned has fired long before")
 	require.Zero(t, o.end().Discarded)
@@ -97,7 +97,7 @@ func TestAFullDeadLetterVolumeRefusesEventsAndLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	o := startLongOutage(t, `"retention":{"max_unresolved":"4MiB"}`, "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB")
-	o.sendUntil("the channel refuses events", func(status int) bool {
+	o.sendUntil("the channel rejects events", func(status int) bool {
 		return status == 429 && o.nodes[0].metric("penstock_dlq_write_failures_total") > 0
 	})
 	require.Zero(t, o.end().Discarded)
@@ -119,5 +119,5 @@ func TestDropOldestFreesAFullLogAndAuditsEveryDiscard(t *testing.T) {
 	}
 	require.Equal(t, row.Discarded, recorded)
 	require.NotContains(t, o.dead.takenIDs(t), "0")
-	require.Greater(t, o.acked-int(row.Discarded), 11*32, "most of its share of 16 MiB")
+	require.Greater(t, o.acked-int(row.Discarded), 11*32, "most of its quota of 16 MiB")
 }

@@ -270,7 +270,7 @@ func TestRepeatedKeysAndByteOrderMark(t *testing.T) {
 		require.Equal(t, conflict, r.Events[0].Conflict, other)
 	}
 	waitDelivered(t, c, "twice", 10*time.Second)
-	require.Len(t, hook.all(), 2, "no refused event and no duplicate is stored")
+	require.Len(t, hook.all(), 2, "no rejected event and no duplicate is stored")
 	for _, r := range hook.all() {
 		require.Equal(t, data, string(r.body))
 	}

@@ -53,7 +53,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 		require.Contains(t, g.applyYAML(1, pluginChannel("c", "exactly-once", plugin)), reason)
 	}
 	out, _ := g.run(1, pluginChannel("c", "at-least-once", `name: test, config: {password: "${env:PENSTOCK_SECRET_P}"}`), "connector", "check", "-f", "-")
-	require.Contains(t, out, "log in: password ${env:PENSTOCK_SECRET_P} is refused")
+	require.Contains(t, out, "log in: password ${env:PENSTOCK_SECRET_P} is rejected")
 	yaml := pluginChannel("c", "exactly-once", "name: test, config: {exactness: 1, journal: "+journal+"}")
 	g.applyYAML(0, yaml)
 	g.run(0, "", "connector", "check", "c")
@@ -64,7 +64,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 	status, _ := p.post("/v1/channels/c/events", batchType, []byte("["+event("invalid", "urn:v1", "1")+"]"))
 	require.Equal(t, 400, status)
 	events := event("early", "urn:v2", "{}")
-	for _, id := range strings.Fields("a busy poison refused b") {
+	for _, id := range strings.Fields("a busy poison rejected b") {
 		events += "," + event(id, "urn:v1", "{}")
 	}
 	sendByID(t, c, "c", []byte("["+events+"]"))
@@ -80,7 +80,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 	}
 	text, err := os.ReadFile(journal)
 	require.NoError(t, err)
-	require.Equal(t, strings.Fields("open prepare:urn:v1 a b busy prepare:urn:v2 early refused"), strings.Fields(string(text)))
+	require.Equal(t, strings.Fields("open prepare:urn:v1 a b busy prepare:urn:v2 early rejected"), strings.Fields(string(text)))
 
 	pid := p.awaitLogLine(`plugin started.*pid\W+(\d+)`)[1]
 	p.kill()
@@ -192,7 +192,7 @@ func TestHostilePluginsHarmOnlyTheirOwnEmitters(t *testing.T) {
 	}
 	after := p99()
 	for fault := range faults {
-		require.EqualValues(t, 1, waitDelivered(t, c, fault, 2*time.Minute).Emitters[0].Delivered, "the mended plugin gets the event")
+		require.EqualValues(t, 1, waitDelivered(t, c, fault, 2*time.Minute).Emitters[0].Delivered, "the fixed plugin gets the event")
 	}
 	require.EqualValues(t, sent, waitDelivered(t, c, "good", time.Minute).Emitters[0].Delivered)
 	t.Logf("ingest p99: %v before, %v beside four hostile plugins, %v after", before, beside, after)

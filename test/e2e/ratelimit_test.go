@@ -75,7 +75,7 @@ func TestRateLimitOfOneTenantDoesNotSlowTheOthers(t *testing.T) {
 	healthy, _ := web.awaitAccepted(t, "/healthy", events)
 	took, refused := web.awaitAccepted(t, "/limited", events-events/tenants)
 	ratio := took.Seconds() / healthy.Seconds()
-	t.Logf("%.2f times the %s of a healthy destination; %d answers were 429", ratio, healthy, len(refused))
+	t.Logf("%.2f times the %s of a healthy destination; %d responses were 429", ratio, healthy, len(refused))
 	require.NotEmpty(t, refused)
 	require.False(t, slices.ContainsFunc(refused, func(q gatewayRequest) bool { return q.id != limited }), "its later events wait")
 	if full {
@@ -106,7 +106,7 @@ func TestRateLimitOfADestinationIsUsedWithFewRefusals(t *testing.T) {
 		t.Run(path[1:], func(t *testing.T) {
 			took, refused := web.awaitAccepted(t, path, events)
 			used, share := float64(events)/took.Seconds()/limit, float64(len(refused))/float64(events+len(refused))
-			t.Logf("%.1f %% of the limit used, %.2f %% of the answers were 429", 100*used, 100*share)
+			t.Logf("%.1f %% of the limit used, %.2f %% of the responses were 429", 100*used, 100*share)
 			if full {
 				require.Greater(t, used, 0.95)
 				require.Less(t, share, 0.02)

@@ -294,7 +294,7 @@ func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	}
 	eventually(t, 40*time.Second, "a node reports that no node may lead", func() error {
 		for _, p := range g.nodes {
-			if strings.Contains(tailOf(p.logTo, 1<<20), "refuses candidates whose log ends before its own state") {
+			if strings.Contains(tailOf(p.logTo, 1<<20), "rejects candidates whose log ends before its own state") {
 				return nil
 			}
 		}

@@ -181,7 +181,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	stuck.answer(200)
 	gone.answer(200)
 	waitDelivered(t, c, "stuck", 60*time.Second)
-	res, err := c.Replay(ctx, apitype.ActionRequest{IDs: letters, Reason: "mended"})
+	res, err := c.Replay(ctx, apitype.ActionRequest{IDs: letters, Reason: "fixed"})
 	require.NoError(t, err, "%+v", res)
 	require.Empty(t, dead())
 	delivered := map[string]int{}
@@ -254,7 +254,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 			require.FailNow(t, "kept event", "%d %s", status, answer)
 		}
 	}
-	t.Logf("%d MiB of kept events, %d refusals", sent/mib, refused)
+	t.Logf("%d MiB of kept events, %d rejections", sent/mib, refused)
 	for _, p := range g.nodes {
 		require.Less(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.id)
 	}
@@ -263,7 +263,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 
 	// Pending events: they stay, and so the bound is reached.
 	acked := map[string]bool{}
-	eventually(t, 120*time.Second, "a refusal", func() error {
+	eventually(t, 120*time.Second, "a rejection", func() error {
 		for {
 			n := 10_000 + len(acked)
 			switch status, answer := g.nodes[n%3].post("/v1/channels/stuck/events", "application/cloudevents+json", event(n)); status {

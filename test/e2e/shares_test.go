@@ -117,7 +117,7 @@ func TestAHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
 	size := min(most/40, 10_000)
 	n := startNeighbours(t, options{env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}}, nowhere(8)...)
 	idle := n.nodes[0].rss()
-	n.attack("poison is refused", time.Duration(scale(t, 900, 20))*time.Second, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, answer string) bool {
+	n.attack("poison is rejected", time.Duration(scale(t, 900, 20))*time.Second, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, answer string) bool {
 		return status == 429 && strings.Contains(answer, "dead_letter.max_open") &&
 			n.nodes[0].metric("penstock_fsm_poison_deliveries") > 0.8*float64(most)
 	})
@@ -129,7 +129,7 @@ func TestAHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
 		_, anon, peak := p.memoryOf()
 		t.Logf("%s: %.0f dead letters, %d MiB anonymous, peak %d MiB, idle %d MiB", p.id, open, anon/mib, peak/mib, idle/mib)
 		require.Less(t, open, 0.9*float64(most))
-		require.Less(t, anon, idle+int64(most)<<10+int64(scale(t, 256, 64))*mib, "1 KiB for each, and room for garbage")
+		require.Less(t, anon, idle+int64(most)<<10+int64(scale(t, 256, 64))*mib, "1 KiB for each, and space for garbage")
 	}
 }
 
@@ -138,7 +138,7 @@ func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", maxBytes: "48MiB", trailing: 16}, nowhere(1)...)
-	n.attack("the backlog is refused", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, answer string) bool {
+	n.attack("the backlog is rejected", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, answer string) bool {
 		require.NotEqual(t, 507, status, answer)
 		return status == 429 && strings.Contains(answer, "quota of the log")
 	})

@@ -58,7 +58,7 @@ func (c counting) flowing() apitype.Source {
 func (c counting) verify() []stored {
 	c.run(0, "", "source", "pause", "numbers/in")
 	s := c.await("the pause", func(s apitype.Source) bool { return s.State == "paused" })
-	require.Zero(c.t, s.Duplicates, "the checkpoint alone must prevent repeats")
+	require.Zero(c.t, s.Duplicates, "the checkpoint alone must prevent duplicates")
 	require.Equal(c.t, s.Accepted/10, s.Poisoned)
 	all := tailAll(c.t, c.leader(), "numbers")
 	require.GreaterOrEqual(c.t, len(all), int(s.Accepted))

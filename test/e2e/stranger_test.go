@@ -135,7 +135,7 @@ func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", []byte{200, 1}))                           // an unknown command
 	}
 	unharmed(t, g, before)
-	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "the refusal is reported")
+	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "the rejection is reported")
 }
 
 // On the gossip port, a forged hello got a node refused permanently. One message ended a process, and

@@ -52,7 +52,7 @@ func TestLeaderKilledFiveTimes(t *testing.T) {
 	stored := checkStored(t, g, "load", acked)
 	ids := deliveredFiles(t, g, "out")
 	require.Len(t, ids, len(stored), "each stored event is in exactly one file by name")
-	t.Logf("%d acknowledged, %d stored, %d unknown outcomes repeated", len(acked), len(stored), w.unknown.Load())
+	t.Logf("%d acknowledged, %d stored, %d unknown outcomes retried", len(acked), len(stored), w.unknown.Load())
 }
 
 func median(d []time.Duration) time.Duration {
@@ -107,7 +107,7 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 		start := time.Now()
 		status, answer := survivor.post("/v1/channels/quiet/events?timeout=2s", batchType, batch("none", i, 1))
 		require.Contains(t, []int{503, 504}, status, "no quorum, no 2xx: %s", answer)
-		require.Less(t, time.Since(start), 4*time.Second, "an answer within the deadline")
+		require.Less(t, time.Since(start), 4*time.Second, "a response within the deadline")
 	}
 	require.Error(t, survivor.client().Ready(context.Background()), "not ready without a quorum")
 }
@@ -133,7 +133,7 @@ func TestWipedMajorityIsRefused(t *testing.T) {
 		p.start()
 	}
 	for _, p := range g.nodes[1:] {
-		require.Equal(t, 11, p.exit(15*time.Second), "a wiped node is refused: %s", tailOf(p.logTo, 2000))
+		require.Equal(t, 11, p.exit(15*time.Second), "a wiped node is rejected: %s", tailOf(p.logTo, 2000))
 		require.Contains(t, tailOf(p.logTo, 4000), "wiped")
 	}
 	require.Error(t, g.nodes[0].client().Ready(context.Background()))

@@ -140,7 +140,7 @@ func (u *upgrade) checkSameHashes() {
 func (u *upgrade) checkOldNodeCannotJoin() {
 	n4 := u.add("n4") // runs the old release
 	n4.start()
-	eventually(u.t, time.Minute, "the old node is refused for its level", func() error {
+	eventually(u.t, time.Minute, "the old node is rejected for its level", func() error {
 		err := u.c.SetMember(u.t.Context(), "n4", "nonvoter")
 		require.Error(u.t, err)
 		if strings.Contains(err.Error(), "node n4 allows at most") {

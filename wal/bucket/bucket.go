@@ -76,7 +76,7 @@ func (b *Bucket) checkVersion(ctx context.Context) error {
 // attempt sends a request once, and returns the bytes that it moved.
 type attempt func(ctx context.Context, progress func()) (int, error)
 
-var errStalled = errors.New("no answer in time")
+var errStalled = errors.New("no response in time")
 
 // within returns errStalled if the attempt makes no progress for the given time.
 func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error) {

@@ -36,7 +36,7 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 		go func() { done <- b.takeOver(t.Context()) }()
 		a.write(3)
 		time.Sleep(time.Minute)
-		require.Empty(t, done, "an idle holder keeps the log")
+		require.Empty(t, done, "an idle active node keeps the log")
 		require.NoError(t, a.Release(t.Context()))
 		began := time.Now()
 		require.NoError(t, <-done)

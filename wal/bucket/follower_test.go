@@ -30,7 +30,7 @@ func TestAClaimFencesAWholeWindowAfterTheLastObjectOfTheFormerHolder(t *testing.
 				return healthy(method, key)
 			})
 			require.NoError(t, b.takeOver(t.Context()))
-			require.Len(t, b.entries, late, "the former holder may have acknowledged them")
+			require.Len(t, b.entries, late, "the former active node may have acknowledged them")
 			require.Len(t, o.keys(logPrefix), window+late+window)
 		})
 	}

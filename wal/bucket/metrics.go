@@ -57,13 +57,13 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	}
 	m := &Metrics{
 		requests: counter("requests_total", "Requests to the bucket, by method and kind of object. Each retry counts."),
-		failures: counter("failed_requests_total", "Requests that failed or timed out, and were repeated."),
+		failures: counter("failed_requests_total", "Requests that failed or timed out, and were retried."),
 		bytes:    counter("bytes_total", "Bytes of objects sent and received."),
 		seconds: with.NewHistogramVec(prometheus.HistogramOpts{
 			Name: prefix + "request_seconds", Help: "Duration of one request.", Buckets: prometheus.ExponentialBuckets(0.005, 2, 12),
 		}, []string{"method", "kind"}),
 		holder: with.NewGauge(gauge("active", "1 on the active node, 0 on a standby.")),
-		epoch:  with.NewGauge(gauge("epoch", "The holder's epoch. It rises with each take-over.")),
+		epoch:  with.NewGauge(gauge("epoch", "The active node's epoch. It rises with each take-over.")),
 		newest: now, previous: spending{since: now}, current: spending{since: now},
 	}
 	with.NewGaugeFunc(gauge("stored_bytes", "Size of all objects, as of the last time this node deleted old ones."), func() float64 { return float64(m.stored.Load()) })

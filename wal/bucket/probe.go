@@ -28,7 +28,7 @@ func (b *Bucket) probeConditions(ctx context.Context, key, first string) error {
 		otherwise string
 	}{
 		{Absent, ErrCondition, "it overwrote an object in spite of If-None-Match"},
-		{first, nil, "it refused If-Match with the current ETag"},
+		{first, nil, "it rejected If-Match with the current ETag"},
 		{first, ErrCondition, "it overwrote an object in spite of If-Match with an old ETag"},
 	} {
 		_, err := b.put(ctx, key, []byte(rand.Text()), step.ifVersion)
@@ -41,7 +41,7 @@ func (b *Bucket) probeConditions(ctx context.Context, key, first string) error {
 	}
 	// Without the permission to list, S3 answers 403 for a missing object. The end of the log could not be found.
 	if _, _, err := b.get(ctx, key+"-missing"); !errors.Is(err, ErrNotFound) {
-		return errors.Join(fmt.Errorf("%w: it did not answer 404 for a missing object", ErrUnsuited), err)
+		return errors.Join(fmt.Errorf("%w: it did not return 404 for a missing object", ErrUnsuited), err)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (s Sender) send(ctx context.Context, request []*Message) error {
 	err := s.Send(ctx, request)
 	for _, m := range request {
 		if m.Result == nil {
-			return cmp.Or(err, errors.New("the server's answer leaves out a message"))
+			return cmp.Or(err, errors.New("the server's response leaves out a message"))
 		}
 	}
 	return err

@@ -27,7 +27,7 @@ func (s System) inject(c *Cluster, channel func(config Map) Map, flowing func())
 		cause func()
 	}{
 		{"the connector is killed", c.KillConnectors},
-		{"answers are lost", func() { s.LoseAnswer(); s.LoseAnswer() }},
+		{"responses are lost", func() { s.LoseAnswer(); s.LoseAnswer() }},
 		{"the owner is killed", func() { c.KillOwner(flowing) }},
 		{"the server restarts", func() { s.Stop(); s.Start() }},
 		{"the credentials are wrong", func() { s.useWrongCredentials(c, channel) }},
@@ -50,7 +50,7 @@ func (s System) useWrongCredentials(c *Cluster, channel func(config Map) Map) {
 
 	before := strings.Count(c.logs(), s.Denied)
 	c.Apply(wrong)
-	Eventually(c.t, "the server's refusal", func() error {
+	Eventually(c.t, "the server's rejection", func() error {
 		if strings.Count(c.logs(), s.Denied) == before {
 			return fmt.Errorf("no node has logged %q", s.Denied)
 		}

@@ -62,7 +62,7 @@ func (p *Proxy) LoseAnswer(marker string) {
 	select {
 	case <-l.done:
 	case <-time.After(patience):
-		p.t.Fatalf("the server answered no request that contains %q", marker)
+		p.t.Fatalf("the server responded to no request that contains %q", marker)
 	}
 }
 

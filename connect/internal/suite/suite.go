@@ -127,7 +127,7 @@ func (s Sink) Run(t *testing.T) {
 	s.inject(c, channel, func() { c.WaitDelivered(load.next()) })
 	written := load.pause()
 
-	t.Log("fault: half of a batch is refused")
+	t.Log("fault: half of a batch is rejected")
 	var mixed []Map
 	for i := range refusals {
 		mixed = append(mixed, Event(-1-i).With(s.Refused), Event(written+i))

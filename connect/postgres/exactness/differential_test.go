@@ -23,7 +23,7 @@ const (
 	outcomeEqual   = "equal"
 	outcomeBetter  = "equal to the source, where the subscription lost changes"
 	outcomeStopped = "stopped the subscription"
-	outcomeRefused = "refused: "
+	outcomeRefused = "rejected: "
 )
 
 // Each seed is copied by the connector and by a subscription. Even seeds run on the oldest version, and odd ones on the newest.
@@ -71,9 +71,9 @@ func TestCopiesEqualThoseOfASubscriptionOrAreRefused(t *testing.T) {
 			refusals += tally[outcome]
 		}
 	}
-	t.Logf("%d changes; %d of %d seeds refused", changes, refusals, counted)
+	t.Logf("%d changes; %d of %d seeds rejected", changes, refusals, counted)
 	if counted > 100 {
-		require.LessOrEqual(t, 5*refusals, counted, "more than a fifth of the seeds were refused")
+		require.LessOrEqual(t, 5*refusals, counted, "more than a fifth of the seeds were rejected")
 	}
 }
 

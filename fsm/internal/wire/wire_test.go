@@ -31,15 +31,15 @@ func TestReaderRefuses(t *testing.T) {
 		in   []byte
 		read func(*Reader)
 	}{
-		"longer form of a varint":     {[]byte{0x80, 0x00}, func(r *Reader) { r.Uint() }},
-		"varint without an end":       {[]byte{0x80}, func(r *Reader) { r.Uint() }},
-		"varint over 64 bits":         {[]byte{255, 255, 255, 255, 255, 255, 255, 255, 255, 2}, func(r *Reader) { r.Uint() }},
-		"number over 32 bits":         {AppendUint(nil, 1<<32), func(r *Reader) { r.Uint32() }},
-		"bool of 2":                   {[]byte{2}, func(r *Reader) { r.Bool() }},
-		"string longer than its room": {[]byte{5, 'a'}, func(r *Reader) { _ = r.String(10) }},
-		"string over its limit":       {[]byte{2, 'a', 'b'}, func(r *Reader) { _ = r.String(1) }},
-		"count that cannot be true":   {AppendUint(nil, 1<<60), func(r *Reader) { r.Count(1) }},
-		"bytes left over":             {[]byte{1}, func(*Reader) {}},
+		"longer form of a varint":      {[]byte{0x80, 0x00}, func(r *Reader) { r.Uint() }},
+		"varint without an end":        {[]byte{0x80}, func(r *Reader) { r.Uint() }},
+		"varint over 64 bits":          {[]byte{255, 255, 255, 255, 255, 255, 255, 255, 255, 2}, func(r *Reader) { r.Uint() }},
+		"number over 32 bits":          {AppendUint(nil, 1<<32), func(r *Reader) { r.Uint32() }},
+		"bool of 2":                    {[]byte{2}, func(r *Reader) { r.Bool() }},
+		"string longer than its space": {[]byte{5, 'a'}, func(r *Reader) { _ = r.String(10) }},
+		"string over its limit":        {[]byte{2, 'a', 'b'}, func(r *Reader) { _ = r.String(1) }},
+		"count that cannot be true":    {AppendUint(nil, 1<<60), func(r *Reader) { r.Count(1) }},
+		"bytes left over":              {[]byte{1}, func(*Reader) {}},
 	} {
 		r := NewReader(c.in)
 		c.read(&r)

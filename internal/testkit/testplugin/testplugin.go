@@ -56,8 +56,8 @@ func (c Config) Check(_ context.Context, in *plugin.Instance) []*plugin.Finding 
 
 func (c Config) logIn() error {
 	if strings.HasPrefix(c.Password, "wrong") {
-		slog.Warn("refused", "password", c.Password)
-		return plugin.Auth(fmt.Errorf("password %s is refused", c.Password))
+		slog.Warn("rejected", "password", c.Password)
+		return plugin.Auth(fmt.Errorf("password %s is rejected", c.Password))
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*p
 	if s.Fault != "" {
 		return misbehave(s.Fault, batch), nil
 	}
-	classes := map[string]plugin.Class{"poison": plugin.ClassPoison, "busy": plugin.ClassTransient, "refused": plugin.ClassPermanent}
+	classes := map[string]plugin.Class{"poison": plugin.ClassPoison, "busy": plugin.ClassTransient, "rejected": plugin.ClassPermanent}
 	for _, d := range batch.Deliveries {
 		_, again := s.seen.Swap(d.Seq, true)
 		if class, fails := classes[d.Event.Id]; fails && (!again || class == plugin.ClassPoison) {
@@ -119,7 +119,7 @@ func misbehave(fault string, batch *plugin.SinkBatch) []*plugin.Result {
 		return nil
 	case "no-status":
 		return plugin.All(batch, &plugin.Result{})
-	case "huge-answer":
+	case "huge-response":
 		return plugin.All(batch, &plugin.Result{Reason: strings.Repeat("x", 2<<20)})
 	case "many-results":
 		return slices.Repeat([]*plugin.Result{{}}, 400_000)

@@ -106,7 +106,7 @@ func (s *suite) run(ctx context.Context, role string, own []rule) (results []Res
 		{"makes the handshake", s.restart},
 		{"reports its health and gauges", s.healthy},
 		{"describes itself without secrets", s.describes},
-		{"refuses an unknown setting", s.refusesUnknownSetting},
+		{"rejects an unknown setting", s.refusesUnknownSetting},
 		{"passes its own check", s.passesCheck},
 	}
 	for _, r := range append(common, own...) {

@@ -25,7 +25,7 @@ func (s *sinkSuite) rules() []rule {
 	return []rule{
 		{"opens, and prepares a schema twice if it prepares any", s.open},
 		{"delivers a batch", s.delivers},
-		{"takes a repeated batch", s.takesRepeat},
+		{"takes a duplicate batch", s.takesRepeat},
 		{"takes a part of that batch after a crash", s.takesPartAfterCrash},
 		{"takes concurrent batches", s.takesConcurrent},
 		{"decides on each unusual event", s.decidesUnusual},

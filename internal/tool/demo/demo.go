@@ -46,7 +46,7 @@ func (d *Demo) url() string { return "http://" + d.listener.Addr().String() }
 
 // Guide tells the user what fails and how to mend it.
 func (d *Demo) Guide() string {
-	return fmt.Sprintf(`demo: a shop sends a few events a second, and its destination orders/billing refuses refunds
+	return fmt.Sprintf(`demo: a shop sends a few events a second, and its destination orders/billing rejects refunds
   see what is wrong:     penstock status
   fix the destination:   curl -X POST %s/fix
   send them again:       penstock dlq replay --channel orders --emitter billing --wait

@@ -23,7 +23,7 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		fmt.Fprintln(w, "billing now takes refunds; next: penstock dlq replay --channel orders --emitter billing --wait")
 	case path == "/break":
 		r.mended.Store(false)
-		fmt.Fprintln(w, "billing refuses refunds again")
+		fmt.Fprintln(w, "billing rejects refunds again")
 	case path == "/billing" && q.Header.Get("Ce-Type") == refund && !r.mended.Load():
 		http.Error(w, "refunds are not enabled for this account", http.StatusUnprocessableEntity)
 	case path != "/billing" && path != "/crm" && path != "/tracking":

@@ -322,7 +322,7 @@ func TestRefusedEventIsNamedByFileAndLine(t *testing.T) {
 	path := file(t, "a.ndjson", "1\n\n2\n\n{\n4\n")
 	err := New(Config{}, c).File(ctx, path)
 	require.ErrorContains(t, err, path+":5: 400 bad-event: unexpected end")
-	require.Equal(t, 1, c.requests, "a refusal is not repeated")
+	require.Equal(t, 1, c.requests, "a rejection is not retried")
 
 	err = New(Config{}, c).File(ctx, file(t, "a.log", "1\n2\n"))
 	require.ErrorContains(t, err, "name it .ndjson")

@@ -91,7 +91,7 @@ func (s *Store) Put(ctx context.Context, key string, data []byte, ifVersion stri
 // versionOf refuses an answer without an ETag, which may come from a proxy and not from the store.
 func versionOf(etag *string) (string, error) {
 	if aws.ToString(etag) == "" {
-		return "", fmt.Errorf("%w: the answer has no ETag", bucket.ErrRefused)
+		return "", fmt.Errorf("%w: the response has no ETag", bucket.ErrRefused)
 	}
 	return *etag, nil
 }
