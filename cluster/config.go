@@ -81,7 +81,7 @@ type Config struct {
 
 	// Holders names the caller and the channel against whose shares a request counts, and none for a node's own request.
 	// It runs before Admit, and must not block. nil names none.
-	Holders func(peer.Request) []string
+	QuotaOwners func(peer.Request) []string
 
 	// RemovedNodes returns the removed nodes that the replicated state lists (removed.go); nil for none.
 	RemovedNodes func() []string
@@ -89,7 +89,7 @@ type Config struct {
 	OwnersWithWork func() []string
 
 	// SnapshotRoom returns the bytes of disk available for a snapshot. nil means no limit.
-	SnapshotRoom func() int64
+	SnapshotSpace func() int64
 
 	Lock       *datadir.DirLock // set if the caller has locked DataDir; the caller also unlocks it
 	Logger     *slog.Logger
@@ -130,8 +130,8 @@ func (c Config) withDefaults() Config {
 	if c.TrailingLogs == 0 {
 		c.TrailingLogs = 8192
 	}
-	if c.Holders == nil {
-		c.Holders = func(peer.Request) []string { return nil }
+	if c.QuotaOwners == nil {
+		c.QuotaOwners = func(peer.Request) []string { return nil }
 	}
 	if c.RemovedNodes == nil {
 		c.RemovedNodes = func() []string { return nil }

@@ -81,12 +81,12 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 		}
 		doubt(learner)
 		err := leader.c.Promote(within(t, 3*time.Second), learner.id)
-		require.ErrorIs(t, err, ErrRefused)
+		require.ErrorIs(t, err, ErrRejected)
 		require.ErrorContains(t, err, "in doubt")
 
 		doubt(voter)
 		err = leader.c.TransferTo(within(t, 3*time.Second), voter.id)
-		require.ErrorIs(t, err, ErrRefused)
+		require.ErrorIs(t, err, ErrRejected)
 		require.ErrorContains(t, err, "in doubt")
 		eventually(t, 10*time.Second, func() bool { return leader.c.view.leaderTerm().successor() == others[2].id }, "the one that is in no doubt succeeds")
 		leader.c.view.reports.mu.Lock()

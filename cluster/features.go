@@ -13,7 +13,7 @@ func (c *Config) checkFeatureLevel(p replica.Peer) error {
 	}
 	if level, most := c.FeatureLevel(), p.FeatureMax; uint64(most) < level {
 		return fmt.Errorf("%w: the cluster is at feature level %d, but node %s allows at most %d; "+
-			"upgrade it, or remove its cluster.max_feature_level", ErrRefused, level, p.ID, most)
+			"upgrade it, or remove its cluster.max_feature_level", ErrRejected, level, p.ID, most)
 	}
 	return nil
 }

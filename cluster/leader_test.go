@@ -433,7 +433,7 @@ func TestANewLeaderWaitsForTheVotersBeforeItJudgesAChange(t *testing.T) {
 		servers := now.raft.GetConfiguration().Configuration().Servers
 		require.ErrorIs(t, next.allowed(servers, remove), ErrNoLeader, "it is asked again")
 		next.since = time.Now().Add(-reachableAfter)
-		require.ErrorIs(t, next.allowed(servers, remove), ErrRefused, "by now they are dead")
+		require.ErrorIs(t, next.allowed(servers, remove), ErrRejected, "by now they are dead")
 	})
 }
 
@@ -449,7 +449,7 @@ func TestMembersChangeOneByOne(t *testing.T) {
 		require.ErrorContains(t, n4.c.AddNonvoter(within(t, 2*time.Second), "n4"), "already", "from any node")
 		require.NoError(t, n4.c.Demote(within(t, 5*time.Second), "n4", false))
 		follower := followerOf(nodes, leader)
-		require.ErrorIs(t, follower.c.Remove(within(t, 8*time.Second), leader.id, false), ErrRefused, "the last voter to spare")
+		require.ErrorIs(t, follower.c.Remove(within(t, 8*time.Second), leader.id, false), ErrRejected, "the last voter to spare")
 		require.Equal(t, leader.id, follower.c.Leader(), "nothing was handed over for it")
 		require.NoError(t, follower.c.Remove(within(t, 8*time.Second), leader.id, true), "the leader, asked on another node")
 		others := otherNodes(nodes, leader)

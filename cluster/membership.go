@@ -40,7 +40,7 @@ type memberChange struct {
 func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDemote }
 
 // ErrRefused means that a membership change was refused and had no effect.
-var ErrRefused = errors.New("rejected")
+var ErrRejected = errors.New("rejected")
 
 // AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello.
 func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {
@@ -128,7 +128,7 @@ func mayBeMade(err error) bool {
 	if errors.As(err, &call) {
 		return call.Started
 	}
-	return !errors.Is(err, ErrRefused)
+	return !errors.Is(err, ErrRejected)
 }
 
 // stepAside hands leadership over before the leader loses its vote. It first checks that the change is allowed.
@@ -158,13 +158,13 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 }
 
 // The answer to a membership change is one byte for the kind of error, followed by its text.
-var changeErrors = []error{1: ErrRefused, 2: ErrNoLeader, 3: errors.New("failed")}
+var changeErrors = []error{1: ErrRejected, 2: ErrNoLeader, 3: errors.New("failed")}
 
 func encodeChange(err error) []byte {
 	switch {
 	case err == nil:
 		return []byte{0}
-	case errors.Is(err, ErrRefused):
+	case errors.Is(err, ErrRejected):
 		return append([]byte{1}, err.Error()...)
 	case errors.Is(err, ErrNoLeader):
 		return append([]byte{2}, err.Error()...)
@@ -192,7 +192,7 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 		return ErrNoLeader
 	}
 	if !c.changing.TryLock() {
-		return fmt.Errorf("%w: another change of the members is under way", ErrRefused)
+		return fmt.Errorf("%w: another change of the members is under way", ErrRejected)
 	}
 	defer c.changing.Unlock()
 	_, prev := c.replica.Peers.Configuration()
@@ -238,7 +238,7 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	case opTransfer:
 		f = t.raft.LeadershipTransferToServer(id, addr)
 	default:
-		return 0, fmt.Errorf("%w: unknown member change %q", ErrRefused, m.Op)
+		return 0, fmt.Errorf("%w: unknown member change %q", ErrRejected, m.Op)
 	}
 	err = await(ctx, f)
 	if m.Op == opTransfer {
@@ -261,13 +261,13 @@ func changeError(m memberChange, err error) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return ErrNoLeader
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: the previous change is not committed yet", ErrRefused)
+		return fmt.Errorf("%w: the previous change is not committed yet", ErrRejected)
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fmt.Errorf("%w: leadership is being handed over", ErrRefused)
+		return fmt.Errorf("%w: leadership is being handed over", ErrRejected)
 	case m.Op == opTransfer: // the transfer ended, and this node still leads
-		return fmt.Errorf("%w: leadership was not handed to %s: %w", ErrRefused, m.ID, err)
+		return fmt.Errorf("%w: leadership was not handed to %s: %w", ErrRejected, m.ID, err)
 	case strings.Contains(err.Error(), "configuration changed since"): // the library has no error for it
-		return fmt.Errorf("%w: another request has just changed the members: %w", ErrRefused, err)
+		return fmt.Errorf("%w: another request has just changed the members: %w", ErrRejected, err)
 	}
 	return fmt.Errorf("%s %s: %w", m.Op, m.ID, err)
 }

@@ -23,11 +23,11 @@ func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 	case m.Op == opNonvoter:
 		return []memberChange{{Op: opNonvoter, ID: t.currentVoter(m.ID)}}, t.joinable(servers, m.ID)
 	case len(s) == 0:
-		return nil, fmt.Errorf("%w: %s is not a member", ErrRefused, m.ID)
+		return nil, fmt.Errorf("%w: %s is not a member", ErrRejected, m.ID)
 	case m.Op == opReplace:
 		return t.planSwap(servers, s)
 	case s.replacing() && m.Op != opRemove:
-		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRefused, m.ID)
+		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, m.ID)
 	default:
 		var changes []memberChange
 		for _, server := range slices.Backward(s) { // the oldest goes last, so no other id inherits its lease (V5)
@@ -52,15 +52,15 @@ func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 	}
 	switch {
 	case m.Op == opTransfer && m.ID == "":
-		return fmt.Errorf("%w: there is no other live voter to lead", ErrRefused)
+		return fmt.Errorf("%w: there is no other live voter to lead", ErrRejected)
 	case found == nil:
-		return fmt.Errorf("%w: %s is not a member", ErrRefused, m.ID)
+		return fmt.Errorf("%w: %s is not a member", ErrRejected, m.ID)
 	case m.Op == opTransfer:
 		return t.mayLead(*found)
 	case m.Op == opPromote && found.Suffrage == raft.Voter:
-		return fmt.Errorf("%w: %s is a voter already", ErrRefused, m.ID)
+		return fmt.Errorf("%w: %s is a voter already", ErrRejected, m.ID)
 	case m.Op == opDemote && found.Suffrage != raft.Voter:
-		return fmt.Errorf("%w: %s has no vote", ErrRefused, m.ID)
+		return fmt.Errorf("%w: %s has no vote", ErrRejected, m.ID)
 	case m.Op == opPromote:
 		if err := t.upToDate(m.ID); err != nil {
 			return err
@@ -71,14 +71,14 @@ func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 
 func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 	if err := peer.CheckNodeID(id); err != nil {
-		return fmt.Errorf("%w: %w", ErrRefused, err)
+		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	if len(seatOf(servers, id)) > 0 {
-		return fmt.Errorf("%w: %s is a member already", ErrRefused, id)
+		return fmt.Errorf("%w: %s is a member already", ErrRejected, id)
 	}
 	p, ok := t.replica.Peers.Get(id)
 	if !ok || p.Raft == "" {
-		return fmt.Errorf("%w: node %s has not said hello yet; start it with this cluster's seeds", ErrRefused, id)
+		return fmt.Errorf("%w: node %s has not said hello yet; start it with this cluster's seeds", ErrRejected, id)
 	}
 	return t.cfg.checkFeatureLevel(p)
 }
@@ -88,31 +88,31 @@ func (t *leaderTerm) upToDate(id string) error {
 	r, ok := t.view.reports.ofVoter(id)
 	switch {
 	case !ok || time.Since(r.heard) > reportFresh:
-		return fmt.Errorf("%w: no report from node %s in the last seconds", ErrRefused, id)
+		return fmt.Errorf("%w: no report from node %s in the last seconds", ErrRejected, id)
 	case r.InDoubt:
 		return inDoubt(id)
 	case !r.PayloadComplete:
-		return fmt.Errorf("%w: node %s does not hold every needed entry yet (log ends at %d, applied %d)", ErrRefused, id, r.Self.LastIndex, r.Applied)
+		return fmt.Errorf("%w: node %s does not hold every needed entry yet (log ends at %d, applied %d)", ErrRejected, id, r.Self.LastIndex, r.Applied)
 	case r.Self.LastIndex+promoteMaxLag < t.raft.LastIndex():
-		return fmt.Errorf("%w: node %s is at %d of %d", ErrRefused, id, r.Self.LastIndex, t.raft.LastIndex())
+		return fmt.Errorf("%w: node %s is at %d of %d", ErrRejected, id, r.Self.LastIndex, t.raft.LastIndex())
 	}
 	return nil
 }
 
 // inDoubt is the refusal for a node in doubt, which would raise the quorum without voting.
 func inDoubt(id string) error {
-	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrRefused, id)
+	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrRejected, id)
 }
 
 func (t *leaderTerm) mayLead(s raft.Server) error {
 	if s.Suffrage != raft.Voter {
-		return fmt.Errorf("%w: %s has no vote", ErrRefused, s.ID)
+		return fmt.Errorf("%w: %s has no vote", ErrRejected, s.ID)
 	}
 	if t.currentVoter(peer.NameOf(s.ID)) != string(s.ID) {
-		return fmt.Errorf("%w: the voter id of %s is being replaced", ErrRefused, peer.NameOf(s.ID))
+		return fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, peer.NameOf(s.ID))
 	}
 	if !t.inContact(string(s.ID)) {
-		return fmt.Errorf("%w: this leader has no contact with %s", ErrRefused, s.ID)
+		return fmt.Errorf("%w: this leader has no contact with %s", ErrRejected, s.ID)
 	}
 	r, reported := t.view.reports.ofVoter(string(s.ID))
 	if reported && r.InDoubt {
@@ -189,17 +189,17 @@ func spares(id string, before, after tally, force bool) error {
 	case after.voters == before.voters: // of a nonvoter
 		return nil
 	case after.voters == 0:
-		return fmt.Errorf("%w: %s is the only voter", ErrRefused, id)
+		return fmt.Errorf("%w: %s is the only voter", ErrRejected, id)
 	case after.spare() < 0:
 		return fmt.Errorf("%w: afterwards %d of %d voters would be live, and a majority is %d: it could never be committed",
-			ErrRefused, after.live, after.voters, after.quorum())
+			ErrRejected, after.live, after.voters, after.quorum())
 	case force:
 		return nil
 	case after.voters == 1:
-		return fmt.Errorf("%w: one disk would hold the only copy; use force (--force) if you intend this", ErrRefused)
+		return fmt.Errorf("%w: one disk would hold the only copy; use force (--force) if you intend this", ErrRejected)
 	case after.spare() == 0 && before.spare() > 0:
 		return fmt.Errorf("%w: afterwards %d of %d voters would be live, so the cluster would no longer tolerate a failure; use force (--force) if you intend this",
-			ErrRefused, after.live, after.voters)
+			ErrRejected, after.live, after.voters)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 		}
 		refused := func(err error, why string) {
 			t.Helper()
-			require.ErrorIs(t, err, ErrRefused)
+			require.ErrorIs(t, err, ErrRejected)
 			require.ErrorContains(t, err, why)
 		}
 		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
@@ -145,7 +145,7 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 		eventually(t, 10*time.Second, asked.c.IsLeader, "it leads")
 		close(deposed)
 		err := <-answer
-		require.NotErrorIs(t, err, ErrRefused)
+		require.NotErrorIs(t, err, ErrRejected)
 		require.ErrorContains(t, err, raft.ErrLeadershipLost.Error())
 	})
 }

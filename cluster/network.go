@@ -40,14 +40,14 @@ func newNetwork(b *base) (*network, error) {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
 	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(b.cfg.Network, keys, b.cfg.TLS, b.logger)}
-	n.server = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.Holders)
+	n.server = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.QuotaOwners)
 	n.client = peer.NewClient(n.dialPeer)
 	return n, nil
 }
 
 func (n *network) listen() error {
 	var err error
-	if n.raftPort, err = n.endpoint.Listen("raft", n.cfg.RaftAddr, peer.Policy{Allowed: n.acceptPeer, Refused: n.refuseStranger}); err != nil {
+	if n.raftPort, err = n.endpoint.Listen("raft", n.cfg.RaftAddr, peer.Policy{Allowed: n.acceptPeer, Rejected: n.refuseStranger}); err != nil {
 		return err
 	}
 	if n.raftAddr, err = n.advertised("raft", n.cfg.RaftAdvertise, n.raftPort); err != nil {
@@ -76,7 +76,7 @@ func (n *network) listen() error {
 // number for its packets.
 func (n *network) listenGossip() error {
 	for try := 0; ; try++ {
-		l, err := n.endpoint.Listen("gossip", n.cfg.GossipAddr, peer.Policy{Allowed: n.acceptGossip, Refused: n.refuseStranger})
+		l, err := n.endpoint.Listen("gossip", n.cfg.GossipAddr, peer.Policy{Allowed: n.acceptGossip, Rejected: n.refuseStranger})
 		if err != nil {
 			return err
 		}

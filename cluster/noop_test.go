@@ -40,7 +40,7 @@ func TestRepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 					require.NoError(t, err)
 					continue
 				}
-				require.ErrorIs(t, err, ErrRefused)
+				require.ErrorIs(t, err, ErrRejected)
 				require.ErrorContains(t, err, x.answer)
 			}
 		}

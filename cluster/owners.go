@@ -109,10 +109,10 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	voter := cmp.Or(string(question[9:]), from)
 	s := seatOf(t.raft.GetConfiguration().Configuration().Servers, from)
 	if len(s) == 0 {
-		return nil, fmt.Errorf("%w: %s is not a member", ErrRefused, from)
+		return nil, fmt.Errorf("%w: %s is not a member", ErrRejected, from)
 	}
 	if !s.mayLease(voter) {
-		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRefused, from)
+		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, from)
 	}
 	votes := s.voter() == voter
 	if !votes && !t.grants.withoutVote(from, time.Now()) {

@@ -89,7 +89,7 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 }
 
 func (c *Cluster) enterInFlight(ctx context.Context, command []byte) (leave func(), ok bool) {
-	holders := c.cfg.Holders(peer.Request{Method: methodPropose, Grant: peer.GrantOf(ctx), Body: command})
+	holders := c.cfg.QuotaOwners(peer.Request{Method: methodPropose, Grant: peer.GrantOf(ctx), Body: command})
 	return c.inFlight.Enter(int64(len(command)+commandExtra), c.cfg.NodeID, holders)
 }
 

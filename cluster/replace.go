@@ -177,17 +177,17 @@ func (t *leaderTerm) planSwap(servers []raft.Server, s seat) ([]memberChange, er
 	promote := memberChange{Op: opPromote, ID: t.currentVoter(s.name())}
 	switch {
 	case len(s) != 2 || s.swapped() || !s.has(promote.ID) || promote.ID == s.voter():
-		return nil, fmt.Errorf("%w: node %s has no new voter id that waits for its vote", ErrRefused, s.name())
+		return nil, fmt.Errorf("%w: node %s has no new voter id that waits for its vote", ErrRejected, s.name())
 	case !t.inContact(promote.ID) || t.upToDate(promote.ID) != nil:
-		return nil, fmt.Errorf("%w: %s has not caught up yet, or is not running", ErrRefused, promote.ID)
+		return nil, fmt.Errorf("%w: %s has not caught up yet, or is not running", ErrRejected, promote.ID)
 	case s.vacant():
 		return []memberChange{promote}, nil
 	case t.inContact(s.oldest()):
-		return nil, fmt.Errorf("%w: the old voter %s still responds", ErrRefused, s.oldest())
+		return nil, fmt.Errorf("%w: the old voter %s still responds", ErrRejected, s.oldest())
 	}
 	for _, other := range seatsOf(servers) {
 		if other.vacant() {
-			return nil, fmt.Errorf("%w: the replacement of %s must finish first", ErrRefused, other.name())
+			return nil, fmt.Errorf("%w: the replacement of %s must finish first", ErrRejected, other.name())
 		}
 	}
 	demote := memberChange{Op: opDemote, ID: s.oldest(), Force: true} // the silent voter was no spare anyway

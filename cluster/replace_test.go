@@ -268,7 +268,7 @@ func newIDNeitherLeadsNorDelivers(t *testing.T) {
 		h.await(what+" is rejected", func() bool {
 			err := try(h.leader().c)
 			require.Error(t, err, what)
-			return errors.Is(err, ErrRefused)
+			return errors.Is(err, ErrRejected)
 		})
 	}
 	leaseFor := func(voter string) func(*Cluster) error {

@@ -50,8 +50,8 @@ func (s *snapshotter) take() error {
 	if in == nil {
 		return fmt.Errorf("take snapshot: %w", ErrNoLeader)
 	}
-	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotRoom != nil {
-		if room := s.cfg.SnapshotRoom(); m.Size > room { // the next one will be about as large
+	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotSpace != nil {
+		if room := s.cfg.SnapshotSpace(); m.Size > room { // the next one will be about as large
 			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, and only %d are available", errNoRoom, m.Size, max(0, room))
 		}
 	}

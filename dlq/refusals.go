@@ -15,7 +15,7 @@ type refusal struct {
 const refusalLasts = time.Minute
 
 // Refusing reports whether a recent append was refused for lack of room, and would be refused again.
-func (v *Volume) Refusing() bool {
+func (v *Volume) Rejecting() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.refusing()

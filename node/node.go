@@ -211,9 +211,9 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
-		Admit: peers.Admit, Holders: peers.Holders, RemovedNodes: n.machine.RemovedNodes, OwnersWithWork: n.machine.OwnersWithWork,
+		Admit: peers.Admit, QuotaOwners: peers.QuotaOwners, RemovedNodes: n.machine.RemovedNodes, OwnersWithWork: n.machine.OwnersWithWork,
 		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: storage.InitCommand, ReportExtra: n.report,
-		SnapshotRoom: n.storage.SpaceForState, Lock: n.storage.Lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
+		SnapshotSpace: n.storage.SpaceForState, Lock: n.storage.Lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
 		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.queueAction,
 	}), log, n.storage.StateMachine())

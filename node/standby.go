@@ -54,8 +54,8 @@ func (s *standby) Waiting(h bucket.Head) {
 	if h.Epoch == s.epoch {
 		return
 	}
-	s.api.SetActiveNode(h.Holder.Node, h.Holder.Address, h.Holder == bucket.Holder{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()})
-	s.node.log.Info("this node is a standby", "active_node", h.Holder.Node, "active_http", h.Holder.Address, "epoch", h.Epoch)
+	s.api.SetActiveNode(h.ActiveNode.Node, h.ActiveNode.Address, h.ActiveNode == bucket.ActiveNode{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()})
+	s.node.log.Info("this node is a standby", "active_node", h.ActiveNode.Node, "active_http", h.ActiveNode.Address, "epoch", h.Epoch)
 	if s.epoch == 0 {
 		s.node.opts.Standby()
 	}

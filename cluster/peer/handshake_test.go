@@ -188,7 +188,7 @@ func (r *recorder) Write(b []byte) (int, error) {
 func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 	refused := make(chan string, 1)
 	l, err := plainEndpoint(t).Listen("raft", "127.0.0.1:0", Policy{
-		Allowed: anyHeader, Refused: func(reason, _ string) { refused <- reason }})
+		Allowed: anyHeader, Rejected: func(reason, _ string) { refused <- reason }})
 	require.NoError(t, err)
 	defer l.Close()
 	conn, err := net.Dial("tcp", l.ln.Addr().String())

@@ -28,7 +28,7 @@ type Policy struct {
 	Allowed func(Header) error
 	// Refused reports a connection that points to a misconfigured node. reason is "key", "tls" or "version", and
 	// why is a sentence for the operator. Anyone who reaches the port can cause calls. It may be nil.
-	Refused func(reason, why string)
+	Rejected func(reason, why string)
 }
 
 // Listener accepts connections on one port. Each connection gets a goroutine, which authenticates it and then
@@ -146,7 +146,7 @@ func (l *Listener) serve(p *inbound) {
 
 // report passes on the refusals that an operator can act on.
 func (l *Listener) report(remote net.Addr, err error) {
-	switch refused := l.policy.Refused; {
+	switch refused := l.policy.Rejected; {
 	case refused == nil:
 	case errors.Is(err, ErrVersion):
 		refused("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+

@@ -26,7 +26,7 @@ func startSystem(t *testing.T, config func(*brokers) suite.Map, lostRequest stri
 		Connector: "kafka", Config: config(b).With(b.loginAs("PLAIN", kafkatest.User, kafkatest.Password)),
 		WrongCredentials: b.loginAs("PLAIN", kafkatest.User, "mistyped"), Denied: "SASL_AUTHENTICATION_FAILED",
 		Stop: b.Brokers[0].Stop, Start: func() { b.Brokers[0].Start(t); b.AwaitLeaders() },
-		LoseAnswer: func() { b.Proxy.LoseAnswer(lostRequest) },
+		LoseResponse: func() { b.Proxy.LoseResponse(lostRequest) },
 	}
 }
 
@@ -64,7 +64,7 @@ func TestSourcePassesTheFaultSuite(t *testing.T) {
 func TestSinkPassesTheFaultSuite(t *testing.T) {
 	b, system := startSystem(t, (*brokers).sinkConfig, endTxnRequest)
 	suite.Sink{
-		System: system, Exact: true, Refused: suite.Map{"data": noise(30000)},
+		System: system, Exact: true, Rejected: suite.Map{"data": noise(30000)},
 		IDs: func() (ids []string) {
 			headers, err := b.kcat("", "-C", "-e", "-f", `%h\n`, "-X", "isolation.level=read_committed")
 			require.NoError(t, err)

@@ -14,7 +14,7 @@ func (s *server) system(config suite.Map, lostRequest string) suite.System {
 	return suite.System{
 		Connector: "nats", Config: s.config(config).With(suite.Map{"servers": []string{proxy.Addr}}),
 		WrongCredentials: suite.Map{"password": suite.Secret("mistyped")}, Denied: "Authorization Violation",
-		Stop: s.Stop, Start: s.start, LoseAnswer: func() { proxy.LoseAnswer(lostRequest) },
+		Stop: s.Stop, Start: s.start, LoseResponse: func() { proxy.LoseResponse(lostRequest) },
 	}
 }
 
@@ -62,7 +62,7 @@ func TestSinkPassesTheFaultSuite(t *testing.T) {
 	s := startServer(t, suite.Map{"duplicate_window": 100 * time.Hour, "max_msg_size": 10000})
 	suite.Sink{
 		System: s.system(suite.Map{"subject": "s.a", "duplicate_window": "100h"}, "Nats-Msg-Id"),
-		Exact:  true, IDs: s.ids, Refused: suite.Map{"data": strings.Repeat("x", 20000)},
+		Exact:  true, IDs: s.ids, Rejected: suite.Map{"data": strings.Repeat("x", 20000)},
 	}.Run(t)
 }
 

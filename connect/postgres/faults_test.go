@@ -23,7 +23,7 @@ func system(t *testing.T, db *pgtest.Server, marker string, config suite.Map) su
 	return suite.System{
 		Connector: "postgres", Config: pgtest.Config(proxy.Addr).With(config),
 		WrongCredentials: suite.Map{"password": suite.Secret("incorrect")}, Denied: "password authentication failed",
-		Stop: db.Stop, Start: db.Start, LoseAnswer: func() { proxy.LoseAnswer(marker) },
+		Stop: db.Stop, Start: db.Start, LoseResponse: func() { proxy.LoseResponse(marker) },
 	}
 }
 
@@ -83,8 +83,8 @@ func TestSinkSurvivesFaults(t *testing.T) {
 	db := pgtest.New(t)
 	suite.Sink{
 		System: system(t, db, commitRequest, suite.Map{"table": "events"}), Exact: true,
-		IDs:     func() []string { return strings.Fields(db.SQL(`SELECT ce_id FROM events`)) },
-		Refused: suite.Map{"data": "jsonb has no \x00"},
+		IDs:      func() []string { return strings.Fields(db.SQL(`SELECT ce_id FROM events`)) },
+		Rejected: suite.Map{"data": "jsonb has no \x00"},
 	}.Run(t)
 }
 

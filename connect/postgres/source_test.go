@@ -225,5 +225,5 @@ func testLargeOutboxRows(t *testing.T, db *pgtest.Server) {
 		INSERT INTO wide (data) SELECT '"' || repeat('x', %d) || '"' FROM generate_series(1, %d)`, size, rows))
 	proxy := suite.NewProxy(t, db.Addr)
 	newHost(t, db, pgtest.Config(proxy.Addr).With(suite.Map{"outbox": "wide"})).take(rows)
-	require.Less(t, proxy.Answered.Load(), int64(3*rows*size))
+	require.Less(t, proxy.Responded.Load(), int64(3*rows*size))
 }

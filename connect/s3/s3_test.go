@@ -50,12 +50,12 @@ func surviveFaults(t *testing.T, server *s3test.Server) {
 		System: suite.System{
 			Connector: "s3", Config: s3test.Config(proxy.Addr, "parquet"),
 			WrongCredentials: suite.Map{"secret_access_key": suite.Secret("incorrect")}, Denied: "SignatureDoesNotMatch",
-			Stop: server.Stop, Start: server.Start, LoseAnswer: func() { proxy.LoseAnswer("PUT /") },
+			Stop: server.Stop, Start: server.Start, LoseResponse: func() { proxy.LoseResponse("PUT /") },
 			Channel: suite.Map{"schema": suite.Schema(suite.Map{"n": "integer"})},
 		},
-		Exact:   true,
-		IDs:     func() []string { return strings.Fields(server.Query(selectIDs["parquet"])) },
-		Refused: suite.Map{"data": suite.Map{"n": 1e30}},
+		Exact:    true,
+		IDs:      func() []string { return strings.Fields(server.Query(selectIDs["parquet"])) },
+		Rejected: suite.Map{"data": suite.Map{"n": 1e30}},
 	}.Run(t)
 }
 

@@ -123,7 +123,7 @@ func TestAReplayedDeadLetterHasTheFolderOfItsFirstAttempt(t *testing.T) {
 
 	var sending sync.WaitGroup
 	sending.Go(func() { assert.NoError(t, c.Send([]suite.Map{suite.Event(2)})) })
-	proxy.LoseAnswer("PUT /") // the batch lingers for longer than this takes to begin
+	proxy.LoseResponse("PUT /") // the batch lingers for longer than this takes to begin
 	sending.Wait()
 	c.WaitFor("a dead letter", func(l suite.Ledger) bool { return l.Emitters[0].Dead == 1 })
 	out, err := c.Run("dlq", "replay", "--channel", "test", "--emitter", "out", "--wait")

@@ -24,8 +24,8 @@ func (s *server) system(config suite.Map, lostRequests ...string) suite.System {
 		Connector: "sqs", Config: s.config(config).With(suite.Map{"endpoint": "http://" + proxy.Addr}),
 		WrongCredentials: suite.Map{"access_key_id": "mistyped"}, Denied: "InvalidClientTokenId",
 		Stop: s.stop, Start: s.start,
-		LoseAnswer: func() {
-			proxy.LoseAnswer(lostRequests[0])
+		LoseResponse: func() {
+			proxy.LoseResponse(lostRequests[0])
 			lostRequests = append(lostRequests[1:], lostRequests[0])
 		},
 	}
@@ -55,7 +55,7 @@ func TestSourcePassesTheFaultSuite(t *testing.T) {
 
 func TestSinkPassesTheFaultSuite(t *testing.T) {
 	s := startServer(t, "q")
-	suite.Sink{System: s.system(nil, "SendMessageBatch"), IDs: s.ids, Refused: suite.Map{"data": "InvalidMessageContents"}}.Run(t)
+	suite.Sink{System: s.system(nil, "SendMessageBatch"), IDs: s.ids, Rejected: suite.Map{"data": "InvalidMessageContents"}}.Run(t)
 }
 
 func TestConformsToTheProtocol(t *testing.T) {

@@ -104,7 +104,7 @@ func oneRow(n byte, size int) []fsm.Row {
 // A file with many free pages needs no more space.
 func TestWriteStaysWithinItsSpaceEstimate(t *testing.T) {
 	path, room, asked := filepath.Join(t.TempDir(), "fsm.db"), int64(0), 0
-	s, err := Open(path, Config{Room: func() int64 { asked++; return room }})
+	s, err := Open(path, Config{FreeSpace: func() int64 { asked++; return room }})
 	require.NoError(t, err)
 	defer s.Close()
 	taken := func() (used, all int64) {

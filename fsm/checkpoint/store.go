@@ -38,7 +38,7 @@ type Config struct {
 	// Fatal is called when a write stalls; it must end the process. Default: panic.
 	Fatal func(error)
 	// Room, if set, returns the bytes by which the file may grow. Write fails early if it might need more.
-	Room func() int64
+	FreeSpace func() int64
 }
 
 const (
@@ -136,9 +136,9 @@ func (s *Store) write(head []byte, rows []fsm.Row) error {
 		return err
 	}
 	defer func() { _ = f.release() }()
-	if s.cfg.Room != nil {
-		if need := f.growth(int64(len(rows)), int64(size)); need > 0 && need > s.cfg.Room() {
-			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free beyond the space reserved for the log", fsm.ErrNoSpace, need, s.cfg.Room())
+	if s.cfg.FreeSpace != nil {
+		if need := f.growth(int64(len(rows)), int64(size)); need > 0 && need > s.cfg.FreeSpace() {
+			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free beyond the space reserved for the log", fsm.ErrNoSpace, need, s.cfg.FreeSpace())
 		}
 	}
 	err = f.db.Update(func(tx *bolt.Tx) error {

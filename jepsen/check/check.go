@@ -149,7 +149,7 @@ type Input struct {
 	Expect       Expect
 	Began        int64 // the start of the run in Unix nanoseconds; needed only with Acts, Selections, Prompt or TimedAttempts
 	Emitters     []EmitterInfo
-	Acts         []history.Act
+	Actions      []history.Action
 	Ops          []history.Op
 	Faults       []history.Fault
 	Observations []history.Observation

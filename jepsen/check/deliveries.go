@@ -26,7 +26,7 @@ func keptOnce(in Input) map[string]map[string]bool {
 			continue
 		}
 		events := kept[e.Name]
-		for _, a := range in.Acts {
+		for _, a := range in.Actions {
 			if a.Closes && a.Emitter == e.Name {
 				events = slices.Concat(events, kept[a.Receiver])
 			}

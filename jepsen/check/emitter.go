@@ -118,12 +118,14 @@ func (in Input) emitter(name string) (EmitterInfo, bool) {
 }
 
 // acted reports whether any act of an operator fits.
-func (in Input) acted(fits func(history.Act) bool) bool { return slices.ContainsFunc(in.Acts, fits) }
+func (in Input) acted(fits func(history.Action) bool) bool {
+	return slices.ContainsFunc(in.Actions, fits)
+}
 
 // mayBeCopy reports whether an operator may have caused an attempt, with events outside their own batches and order.
 func (in Input) mayBeCopy(attempt destination.Attempt) bool {
 	at := in.since(attempt.At)
-	return in.acted(func(a history.Act) bool {
+	return in.acted(func(a history.Action) bool {
 		copies := a.Receiver == attempt.Emitter && (a.Emitter != a.Receiver || a.Kind == history.DeliveredJob)
 		return copies && a.From <= at && at-int64(commitWithin) <= a.To
 	})
@@ -131,7 +133,7 @@ func (in Input) mayBeCopy(attempt destination.Attempt) bool {
 
 // discarded returns the most events that operators may have dropped at an emitter.
 func (in Input) discarded(emitter string) (most int) {
-	for _, a := range in.Acts {
+	for _, a := range in.Actions {
 		if a.Kind == history.Discard && a.Emitter == emitter {
 			most += a.Events
 		}

@@ -55,9 +55,9 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		}},
 		"poison that nobody forced": {"selection", "does not select", func(in *Input) {
 			in.give("w1-3", history.Trait{Invalid: true})
-			in.Acts = []history.Act{{Kind: history.Replay, Emitter: "hook", Receiver: "hook", Force: true}, {Emitter: "strict", Receiver: "strict", Force: true}}
+			in.Actions = []history.Action{{Kind: history.Replay, Emitter: "hook", Receiver: "hook", Force: true}, {Emitter: "strict", Receiver: "strict", Force: true}}
 		}, func(in *Input) {
-			in.Acts = append(in.Acts, history.Act{Emitter: "files", Receiver: "files", Force: true})
+			in.Actions = append(in.Actions, history.Action{Emitter: "files", Receiver: "files", Force: true})
 		}},
 		"a duplicate at most once": {"at most once", "again", func(in *Input) {
 			in.hook().AtMostOnce = true
@@ -65,11 +65,11 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		}, func(in *Input) { in.hook().AtMostOnce = false }},
 		"a job that skips": {"jobs", "have not arrived", func(in *Input) {
 			in.again(1, 60*second)
-			in.Acts = []history.Act{{Kind: history.DeliveredJob, From: 59 * second, To: 61 * second, Emitter: "hook", Receiver: "hook",
+			in.Actions = []history.Action{{Kind: history.DeliveredJob, From: 59 * second, To: 61 * second, Emitter: "hook", Receiver: "hook",
 				Job: &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1}}}
-		}, func(in *Input) { in.Acts[0].Job.Skipped, in.Acts[0].Job.Gone = 0, 1 }},
+		}, func(in *Input) { in.Actions[0].Job.Skipped, in.Actions[0].Job.Gone = 0, 1 }},
 		"a job that gives up for no reason": {"jobs", "nothing rejected them", func(in *Input) {
-			in.Acts = []history.Act{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
+			in.Actions = []history.Action{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
 		}, func(in *Input) { in.again(1, 60*second).Status = 400 }},
 		"a job out of order": {"order per key", "first after", func(in *Input) {
 			in.again(2, second).Job = "j"
@@ -77,10 +77,10 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		}, func(in *Input) { in.Attempts[len(in.Attempts)-1].Job = "another" }},
 		"a paused emitter that sends": {"pauses", "was paused", func(in *Input) {
 			in.again(1, 10*second)
-			in.Acts = []history.Act{{Kind: history.Pause, Emitter: "hook", To: second, Until: 20 * second}}
+			in.Actions = []history.Action{{Kind: history.Pause, Emitter: "hook", To: second, Until: 20 * second}}
 		}, func(in *Input) { in.fault("n1", 0, second) }},
 		"an action without a record": {"audit", "lacks", func(in *Input) {
-			in.Acts, in.Final.Audited = []history.Act{{Reason: "step 1"}}, []string{"step 11"}
+			in.Actions, in.Final.Audited = []history.Action{{Reason: "step 1"}}, []string{"step 11"}
 		}, func(in *Input) { in.Final.Audited = []string{"forced: step 1"} }},
 		"a late event beside another emitter's outage": {"isolation", "had not reached hook", func(in *Input) {
 			late(in)

@@ -16,15 +16,15 @@ func checkOneHolder(in Input, f *facts) *Result {
 		r.unknown("the log in the bucket was not read")
 		return r
 	}
-	r.Numbers["epochs"] = int64(len(log.Holders))
-	oneAcknowledges(r, f, log.Holders)
-	oneDelivers(r, in, log.Holders)
+	r.Numbers["epochs"] = int64(len(log.ActiveNodes))
+	oneAcknowledges(r, f, log.ActiveNodes)
+	oneDelivers(r, in, log.ActiveNodes)
 	return r.compared(int(min(r.Numbers["acks"], r.Numbers["attempts"])), false, "")
 }
 
 // oneAcknowledges demands that a node acknowledges only entries of its own epochs. It must also refuse each request
 // that was sent after an acknowledgement in a later epoch.
-func oneAcknowledges(r *Result, f *facts, holders []oracle.Holder) {
+func oneAcknowledges(r *Result, f *facts, holders []oracle.ActiveNode) {
 	firstAck, lastSent := map[uint64]int64{}, map[uint64]int64{} // by epoch
 	for _, op := range f.ops {
 		sent := f.pairs[opKey{op.Client, op.Seq}].invoke
@@ -32,7 +32,7 @@ func oneAcknowledges(r *Result, f *facts, holders []oracle.Holder) {
 			continue
 		}
 		r.Numbers["acks"]++
-		h := lastHolder(holders, func(h oracle.Holder) bool { return h.First <= op.Index })
+		h := lastHolder(holders, func(h oracle.ActiveNode) bool { return h.First <= op.Index })
 		if h.Node != op.Node {
 			r.fail("%s acknowledged entry %d, which belongs to epoch %d of %s", op.Node, op.Index, h.Epoch, h.Node)
 			continue
@@ -53,7 +53,7 @@ func oneAcknowledges(r *Result, f *facts, holders []oracle.Holder) {
 }
 
 // oneDelivers allows a former holder only the requests that it had begun before a handover or a pause.
-func oneDelivers(r *Result, in Input, holders []oracle.Holder) {
+func oneDelivers(r *Result, in Input, holders []oracle.ActiveNode) {
 	woke := map[string][]int64{}
 	for _, f := range in.Faults {
 		if f.Phase == history.Woke {
@@ -63,7 +63,7 @@ func oneDelivers(r *Result, in Input, holders []oracle.Holder) {
 	late := map[uint64]int{} // by epoch
 	for _, a := range in.Attempts {
 		r.Numbers["attempts"]++
-		h := lastHolder(holders, func(h oracle.Holder) bool { return h.Since <= a.At })
+		h := lastHolder(holders, func(h oracle.ActiveNode) bool { return h.Since <= a.At })
 		if h.Node == a.From {
 			continue
 		}
@@ -74,7 +74,7 @@ func oneDelivers(r *Result, in Input, holders []oracle.Holder) {
 	}
 }
 
-func lastHolder(holders []oracle.Holder, matches func(oracle.Holder) bool) (last oracle.Holder) {
+func lastHolder(holders []oracle.ActiveNode, matches func(oracle.ActiveNode) bool) (last oracle.ActiveNode) {
 	for _, h := range holders {
 		if matches(h) {
 			last = h

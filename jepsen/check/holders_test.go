@@ -24,7 +24,7 @@ func TestAFormerHolderMayOnlyFinishItsRequests(t *testing.T) {
 		"a delivery long after waking":        {99, 3e9, 22e9, Fail},
 	} {
 		in := Input{
-			Logs: map[string]*oracle.Log{"bucket": {Holders: []oracle.Holder{
+			Logs: map[string]*oracle.Log{"bucket": {ActiveNodes: []oracle.ActiveNode{
 				{Owner: oracle.Owner{Node: "n1", Epoch: 1}, First: 1}, {Owner: oracle.Owner{Node: "n2", Epoch: 2, Since: 10e9}, First: 100},
 			}}},
 			Faults:   []history.Fault{{Phase: history.Woke, Targets: []string{"n1"}, Wall: 20e9}},

@@ -78,7 +78,7 @@ func checkAnswers(r *Result, in Input, f *facts) {
 			continue
 		}
 		prompt := slices.ContainsFunc(in.Emitters, func(e EmitterInfo) bool { return e.Channel == op.Channel && e.Prompt > 0 })
-		changing := in.acted(func(a history.Act) bool {
+		changing := in.acted(func(a history.Action) bool {
 			return a.Kind == history.Spec && a.Channel == op.Channel && a.From <= op.T && sent.T <= a.To
 		})
 		if prompt && !changing && op.Status != http.StatusUnauthorized && !in.Expect.Bucket { // a standby always refuses
@@ -142,7 +142,7 @@ func checkWaits(in Input, f *facts) *Result {
 // mayNotKnowTheWait reports whether the emitter has started anew between two attempts at different events. Without an
 // order, it may send one before it has read the other, which has the wait.
 func mayNotKnowTheWait(in Input, e EmitterInfo, told, next destination.Attempt) bool {
-	return !e.Ordered && !slices.Contains(next.Events, told.Events[0]) && in.acted(func(a history.Act) bool {
+	return !e.Ordered && !slices.Contains(next.Events, told.Events[0]) && in.acted(func(a history.Action) bool {
 		return (a.Kind == history.Pause || a.Kind == history.Spec) && a.Channel == e.Channel && a.From <= in.since(next.At) && in.since(told.At)-inFlight <= a.To
 	})
 }

@@ -15,7 +15,7 @@ const noActs = "no operator did this during the run"
 // as failed or gone.
 func checkJobs(in Input, f *facts) *Result {
 	r := newResult("jobs")
-	for _, a := range in.Acts {
+	for _, a := range in.Actions {
 		j := a.Job
 		if j == nil {
 			continue
@@ -40,7 +40,7 @@ func checkJobs(in Input, f *facts) *Result {
 }
 
 // mayFail reports whether the destination or the receiver's selection may have refused an event of a job.
-func mayFail(in Input, f *facts, job history.Act) bool {
+func mayFail(in Input, f *facts, job history.Action) bool {
 	e, _ := in.emitter(job.Receiver)
 	selects := slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.Tenants != nil || s.Types != nil || s.None })
 	return selects || refusedSince(f, e.Name, job.From)
@@ -63,11 +63,11 @@ func arrivedSince(in Input, emitter string, from int64) map[string]bool {
 const commitWithin = 15 * time.Second
 
 // closedElsewhere returns the most dead letters that a job may have found closed without a delivery to its receiver.
-func closedElsewhere(in Input, job history.Act) int {
+func closedElsewhere(in Input, job history.Action) int {
 	if job.Kind == history.DeliveredJob {
 		return 0
 	}
-	if job.Receiver != job.Emitter || in.acted(func(a history.Act) bool { return a.Closes && a.Emitter == job.Emitter }) {
+	if job.Receiver != job.Emitter || in.acted(func(a history.Action) bool { return a.Closes && a.Emitter == job.Emitter }) {
 		return job.Job.Skipped
 	}
 	return in.discarded(job.Emitter)
@@ -75,7 +75,7 @@ func closedElsewhere(in Input, job history.Act) int {
 
 // owedBy returns the events that a job certainly had to send. A job of delivered events begins at the channel's first
 // event, so its total says how far it reaches.
-func owedBy(in Input, f *facts, job history.Act) (owed []string) {
+func owedBy(in Input, f *facts, job history.Action) (owed []string) {
 	e, _ := in.emitter(job.Receiver)
 	due := f.due(e.Channel)
 	if f.trimmed && job.Kind == history.DeliveredJob {
@@ -104,7 +104,7 @@ const (
 func checkPauses(in Input, _ *facts) *Result {
 	r := newResult("pauses")
 	busy := faultSpans(in, "")
-	for _, p := range in.Acts {
+	for _, p := range in.Actions {
 		if p.Kind != history.Pause || p.To == math.MaxInt64 {
 			continue
 		}
@@ -125,7 +125,7 @@ func checkPauses(in Input, _ *facts) *Result {
 }
 
 func (in Input) replaysByID(receiver string, at int64) bool {
-	return in.acted(func(a history.Act) bool {
+	return in.acted(func(a history.Action) bool {
 		return a.Kind == history.Replay && a.Receiver == receiver && a.From <= at && at <= a.To
 	})
 }
@@ -133,7 +133,7 @@ func (in Input) replaysByID(receiver string, at int64) bool {
 // checkAudit verifies that each confirmed act of an operator has its record (P9).
 func checkAudit(in Input, _ *facts) *Result {
 	r := newResult("audit")
-	for _, a := range in.Acts {
+	for _, a := range in.Actions {
 		if a.Reason == "" || in.Final.Audited == nil {
 			continue
 		}

@@ -16,7 +16,7 @@ func checkSelection(in Input, f *facts) *Result {
 		if e.first(v)&sends != 0 {
 			return
 		}
-		replayed := in.acted(func(a history.Act) bool {
+		replayed := in.acted(func(a history.Action) bool {
 			again := a.Force && e.first(v)&poisons != 0 || a.Emitter != e.Name || a.Kind == history.DeliveredJob && !v.trait.Invalid
 			return a.Receiver == e.Name && a.From <= at && again && (a.Force || !v.trait.Invalid) && e.decide(v.trait, v.sentAt, at)&sends != 0
 		})
@@ -43,7 +43,7 @@ func checkSelection(in Input, f *facts) *Result {
 
 // filteredBetween returns how many of a channel's events the ledger must count as filtered at an emitter, and how many it may.
 func filteredBetween(in Input, f *facts, e EmitterInfo) (least, most uint64) {
-	forced := in.acted(func(a history.Act) bool { return a.Force && a.Emitter == e.Name })
+	forced := in.acted(func(a history.Action) bool { return a.Force && a.Emitter == e.Name })
 	due := f.due(e.Channel)
 	for _, s := range due {
 		v := f.fates[key{e.Channel, s.Source, s.ID}]

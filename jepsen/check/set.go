@@ -159,7 +159,7 @@ func checkPositions(in Input, f *facts) *Result {
 		holder[k.channel][position] = k
 	}
 	for _, p := range f.pairs {
-		if p.invoke == nil || p.complete == nil || p.complete.Type != history.OK || p.invoke.F == history.Repeat {
+		if p.invoke == nil || p.complete == nil || p.complete.Type != history.OK || p.invoke.F == history.Resend {
 			continue // an id that is sent again after its window has another position by right
 		}
 		for i, a := range p.complete.Acks {

@@ -35,7 +35,7 @@ func round(nanos int64) time.Duration { return time.Duration(nanos).Round(10 * t
 func repeats(f *facts) map[string][]pair {
 	byID := map[string][]pair{}
 	for _, p := range f.pairs {
-		if p.invoke != nil && p.invoke.F == history.Repeat {
+		if p.invoke != nil && p.invoke.F == history.Resend {
 			byID[p.invoke.IDs[0]] = append(byID[p.invoke.IDs[0]], p)
 		}
 	}

@@ -34,7 +34,7 @@ const timedStart = int64(1_800_000_000) * int64(time.Second) // the cluster's ti
 
 // sent records a request at a time of the run. Its entry has the cluster time of a correct clock.
 func (in *timed) sent(at time.Duration, id string, kind history.Type, acks ...history.Ack) {
-	in.op(at, history.Op{F: history.Repeat, IDs: []string{id}}, kind, history.Op{Acks: acks})
+	in.op(at, history.Op{F: history.Resend, IDs: []string{id}}, kind, history.Op{Acks: acks})
 	if kind == history.OK && acks[0].Position != "" {
 		index, _ := splitPosition(acks[0].Position)
 		in.entries = append(in.entries, oracle.Entry{Index: index, Stamp: timedStart + int64(at)})

@@ -63,7 +63,7 @@ func NewDial(node, base string, timeout time.Duration, dial func(ctx context.Con
 }
 
 // Answer is the result of a request.
-type Answer struct {
+type Response struct {
 	Outcome Outcome
 	Status  int
 	Problem string // the last part of the problem's type, e.g. no-leader
@@ -73,7 +73,7 @@ type Answer struct {
 }
 
 // Do sends one request. Failures are reported in the Answer.
-func (c *Client) Do(ctx context.Context, method, path string, query url.Values, contentType string, body []byte) Answer {
+func (c *Client) Do(ctx context.Context, method, path string, query url.Values, contentType string, body []byte) Response {
 	header := http.Header{}
 	if contentType != "" {
 		header.Set("Content-Type", contentType)
@@ -82,14 +82,14 @@ func (c *Client) Do(ctx context.Context, method, path string, query url.Values, 
 }
 
 // DoWith is Do with any headers.
-func (c *Client) DoWith(ctx context.Context, method, path string, query url.Values, header http.Header, body []byte) Answer {
+func (c *Client) DoWith(ctx context.Context, method, path string, query url.Values, header http.Header, body []byte) Response {
 	u := c.Base + path
 	if len(query) > 0 {
 		u += "?" + query.Encode()
 	}
 	req, err := http.NewRequestWithContext(ctx, method, u, bytes.NewReader(body))
 	if err != nil {
-		return Answer{Outcome: NotDone, Err: err}
+		return Response{Outcome: NotDone, Err: err}
 	}
 	maps.Copy(req.Header, header)
 	if c.Token != "" {
@@ -97,10 +97,10 @@ func (c *Client) DoWith(ctx context.Context, method, path string, query url.Valu
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return Answer{Outcome: ofError(err), Err: err}
+		return Response{Outcome: ofError(err), Err: err}
 	}
 	defer resp.Body.Close()
-	answer := Answer{Status: resp.StatusCode, Header: resp.Header}
+	answer := Response{Status: resp.StatusCode, Header: resp.Header}
 	answer.Body, answer.Err = io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if answer.Err != nil {
 		return answer // the status said something, but the answer did not arrive whole: unknown
@@ -144,7 +144,7 @@ func ofStatus(status int, body []byte) (Outcome, string) {
 }
 
 // Error describes an answer that is not Done.
-func (a Answer) Error() string {
+func (a Response) Error() string {
 	if a.Err != nil {
 		return a.Err.Error()
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // IngestAnswer is the body of a 200 to an ingest request with ?detail=1.
-type IngestAnswer struct {
+type IngestResponse struct {
 	Index      uint64        `json:"index"`
 	Accepted   int           `json:"accepted"`
 	Duplicates int           `json:"duplicates"`
@@ -148,7 +148,7 @@ func (c *Client) Ready(ctx context.Context) bool {
 }
 
 // ReadOffset reads a source offset, linearizably; nil is "none".
-func (c *Client) ReadOffset(ctx context.Context, channel, source, partition string) (*history.Offset, Answer) {
+func (c *Client) ReadOffset(ctx context.Context, channel, source, partition string) (*history.Offset, Response) {
 	path := "/v1/channels/" + channel + "/offsets/" + url.PathEscape(source) + "/" + url.PathEscape(partition)
 	a := c.Do(ctx, http.MethodGet, path, nil, "", nil)
 	if a.Status == http.StatusNotFound {
@@ -167,7 +167,7 @@ func (c *Client) ReadOffset(ctx context.Context, channel, source, partition stri
 }
 
 // Tail reads committed events from a position on; wait lets the node hold the answer until there is one.
-func (c *Client) Tail(ctx context.Context, channel, from string, limit int, wait time.Duration) (Page, Answer) {
+func (c *Client) Tail(ctx context.Context, channel, from string, limit int, wait time.Duration) (Page, Response) {
 	q := url.Values{"from": {from}, "limit": {strconv.Itoa(limit)}}
 	if wait > 0 {
 		q.Set("wait", wait.String())

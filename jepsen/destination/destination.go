@@ -29,7 +29,7 @@ type Mode string
 // The modes, and the failures that they cause.
 const (
 	Good      Mode = "ok"
-	Refuse    Mode = "503"        // transient
+	Reject    Mode = "503"        // transient
 	Permanent Mode = "400"        // permanent: dead letter at once
 	Reset     Mode = "reset"      // connection cut before anything was kept
 	Ambiguous Mode = "200-reset"  // kept, then the connection is cut before the answer
@@ -157,7 +157,7 @@ func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string)
 	if mode == Picky {
 		mode = Good
 		if slices.ContainsFunc(a.Events, func(e string) bool { return strings.Contains(e, " doomed") }) {
-			mode = Refuse
+			mode = Reject
 		}
 	}
 	kept, status, cut := act(r.Context(), w, mode, n)
@@ -180,7 +180,7 @@ func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string)
 // act decides one attempt. It may wait.
 func act(ctx context.Context, w http.ResponseWriter, mode Mode, n int) (kept bool, status int, cut bool) {
 	switch mode {
-	case Refuse:
+	case Reject:
 		return false, http.StatusServiceUnavailable, false
 	case Permanent:
 		return false, http.StatusBadRequest, false

@@ -31,7 +31,7 @@ func TestEachAttemptIsLoggedBeforeItsAnswer(t *testing.T) {
 	for mode, want := range map[Mode]struct {
 		status int
 		kept   bool
-	}{Refuse: {503, false}, Permanent: {400, false}, Throttle: {429, false}, Reset: {0, false}, Ambiguous: {0, true}} {
+	}{Reject: {503, false}, Permanent: {400, false}, Throttle: {429, false}, Reset: {0, false}, Ambiguous: {0, true}} {
 		resp, err := http.Get(server.URL + "/control?mode=" + string(mode))
 		require.NoError(t, err)
 		resp.Body.Close()

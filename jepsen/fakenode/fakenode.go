@@ -84,9 +84,9 @@ func (s *Store) ingest(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-func (s *Store) commit(channel string, events []map[string]json.RawMessage, lose bool) client.IngestAnswer {
+func (s *Store) commit(channel string, events []map[string]json.RawMessage, lose bool) client.IngestResponse {
 	s.index++
-	answer := client.IngestAnswer{Index: s.index}
+	answer := client.IngestResponse{Index: s.index}
 	for i, e := range events {
 		var id, source string
 		_ = json.Unmarshal(e["id"], &id)

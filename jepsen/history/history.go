@@ -39,7 +39,7 @@ const (
 	FinalOffset = "final-offset" // the same, of every partition at every node after the heal
 	Tail        = "tail"         // one page of committed events
 	FinalTail   = "final-tail"   // the same, after the heal
-	Repeat      = "resend"       // ingest of one event of the timed channel: the first, and each time that its id is sent again
+	Resend      = "resend"       // ingest of one event of the timed channel: the first, and each time that its id is sent again
 	DeadLetters = "dead-letters" // the dead letters of the timed channel that were not listed before
 
 	Enqueue     = "enqueue"      // SendMessage; a Seen has the body as ID, and the MessageId as Position

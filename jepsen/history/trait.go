@@ -17,21 +17,21 @@ type Trouble string
 
 // The troubles.
 const (
-	Refused    Trouble = "rejected"    // 400
+	Rejected   Trouble = "rejected"    // 400
 	Failing    Trouble = "failing"     // 500
 	Hanging    Trouble = "hanging"     // no answer
 	Limited    Trouble = "limited"     // 429 with Retry-After, twice
-	Unanswered Trouble = "no-response" // kept, but the first answer is lost
+	NoResponse Trouble = "no-response" // kept, but the first answer is lost
 	Unwritable Trouble = "unwritable"  // 422, which the emitter takes for poison
 )
 
 // Act is one request of an operator, with all its repeats. It may have had its effect at any time from From to To.
-type Act struct {
-	Kind    ActKind `json:"kind"`
-	From    int64   `json:"from"`
-	To      int64   `json:"to"` // math.MaxInt64 if the outcome is unknown
-	Channel string  `json:"channel"`
-	Emitter string  `json:"emitter,omitempty"`
+type Action struct {
+	Kind    ActionKind `json:"kind"`
+	From    int64      `json:"from"`
+	To      int64      `json:"to"` // math.MaxInt64 if the outcome is unknown
+	Channel string     `json:"channel"`
+	Emitter string     `json:"emitter,omitempty"`
 	// Receiver gets the events of a replay or a job. It may be Emitter.
 	Receiver string `json:"receiver,omitempty"`
 	// Reason is unique. It is set only if the answer said that the act has changed something, so the audit trail must have it.
@@ -48,16 +48,16 @@ type Act struct {
 }
 
 // ActKind is the kind of an Act.
-type ActKind string
+type ActionKind string
 
 // The kinds of acts.
 const (
-	Spec         ActKind = "spec"
-	Pause        ActKind = "pause"
-	Discard      ActKind = "discard"
-	Replay       ActKind = "replay"
-	LettersJob   ActKind = "job of dead letters"
-	DeliveredJob ActKind = "job of delivered events"
+	Spec         ActionKind = "spec"
+	Pause        ActionKind = "pause"
+	Discard      ActionKind = "discard"
+	Replay       ActionKind = "replay"
+	LettersJob   ActionKind = "job of dead letters"
+	DeliveredJob ActionKind = "job of delivered events"
 )
 
 // Job is a replay job as the API shows it.

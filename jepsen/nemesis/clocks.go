@@ -30,10 +30,10 @@ const (
 // minutes has had each.
 type clockStep struct {
 	what   string
-	to     func(i int) time.Duration         // how far the clock of the i-th node is then ahead of the machine's
-	pause  time.Duration                     // between two nodes; 0: all at once
-	before func(context.Context, *Act) error // nil: nothing
-	after  func(context.Context, *Act) error
+	to     func(i int) time.Duration            // how far the clock of the i-th node is then ahead of the machine's
+	pause  time.Duration                        // between two nodes; 0: all at once
+	before func(context.Context, *Action) error // nil: nothing
+	after  func(context.Context, *Action) error
 }
 
 func clockSteps() []clockStep {
@@ -57,7 +57,7 @@ func To1970() time.Duration { return -time.Since(time.Unix(0, 0)) + 24*time.Hour
 
 // stepClocks steps the clocks while the nodes run, but for an outage, in which they are stepped while none
 // does.
-func stepClocks(ctx context.Context, a *Act) error {
+func stepClocks(ctx context.Context, a *Action) error {
 	steps := clockSteps()
 	step := steps[int(a.clockSteps.Add(1)-1)%len(steps)]
 	a.log(history.Note, "%s", step.what)
@@ -86,7 +86,7 @@ func stepClocks(ctx context.Context, a *Act) error {
 }
 
 // confirmClocks wants each node to tell the time of its own clock.
-func confirmClocks(ctx context.Context, a *Act) error {
+func confirmClocks(ctx context.Context, a *Action) error {
 	err := each(a.Cluster.Nodes(), func(n *control.Node) error {
 		for {
 			date, err := a.Date(ctx, n.Host)
@@ -108,7 +108,7 @@ func confirmClocks(ctx context.Context, a *Act) error {
 }
 
 // endAll begins an outage.
-func endAll(ctx context.Context, a *Act) error {
+func endAll(ctx context.Context, a *Action) error {
 	return each(a.Nodes, func(n *control.Node) error {
 		exit, err := n.Process.Kill(ctx)
 		if err == nil && exit.Signal != syscall.SIGKILL {
@@ -119,7 +119,7 @@ func endAll(ctx context.Context, a *Act) error {
 }
 
 // outlast ends an outage when it was long enough.
-func outlast(ctx context.Context, a *Act) error {
+func outlast(ctx context.Context, a *Action) error {
 	if err := sleep(ctx, outageFor); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func outlast(ctx context.Context, a *Act) error {
 }
 
 // handOver has another node lead.
-func handOver(ctx context.Context, a *Act) error {
+func handOver(ctx context.Context, a *Action) error {
 	leader, err := awaitLeader(ctx, a)
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ func handOver(ctx context.Context, a *Act) error {
 	return nil
 }
 
-func killLeader(ctx context.Context, a *Act) error {
+func killLeader(ctx context.Context, a *Action) error {
 	leader, err := awaitLeader(ctx, a)
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func killLeader(ctx context.Context, a *Act) error {
 }
 
 // awaitLeader returns the leader; a clock leaves no cluster without one for long.
-func awaitLeader(ctx context.Context, a *Act) (*control.Node, error) {
+func awaitLeader(ctx context.Context, a *Action) (*control.Node, error) {
 	for {
 		host := a.Leader()
 		for _, n := range a.Cluster.Nodes() {

@@ -35,7 +35,7 @@ func damageFaults() []Fault {
 
 // damages allows the exit codes of a damaged node. The node may find the damage much later, when no peer can supply
 // the lost entries.
-func (a *Act) damages(n *control.Node) {
+func (a *Action) damages(n *control.Node) {
 	a.allow(n, control.ExitDiskFault, control.ExitWiped)
 	n.Allow(control.ExitDamage)
 }
@@ -67,7 +67,7 @@ func victims(n *control.Node) ([]string, error) {
 }
 
 // pick chooses a log segment in three of four cases, a snapshot in one of eight, and otherwise any file.
-func pick(a *Act, files []string) string {
+func pick(a *Action, files []string) string {
 	want := ""
 	switch n := a.Rand.IntN(8); {
 	case n < 6:
@@ -87,7 +87,7 @@ func pick(a *Act, files []string) string {
 	return some[a.Rand.IntN(len(some))]
 }
 
-func killFor(ctx context.Context, a *Act, n *control.Node) error {
+func killFor(ctx context.Context, a *Action, n *control.Node) error {
 	a.damages(n)
 	a.later(func(ctx context.Context) error { return restart(ctx, a, n) })
 	if !n.Process.Running() {
@@ -97,8 +97,8 @@ func killFor(ctx context.Context, a *Act, n *control.Node) error {
 	return err
 }
 
-func damage(do func(a *Act, path string) (string, error)) func(context.Context, *Act) error {
-	return func(ctx context.Context, a *Act) error {
+func damage(do func(a *Action, path string) (string, error)) func(context.Context, *Action) error {
+	return func(ctx context.Context, a *Action) error {
 		n := a.Nodes[0]
 		a.Hold = min(a.Hold, time.Second)
 		if err := killFor(ctx, a, n); err != nil {
@@ -119,7 +119,7 @@ func damage(do func(a *Act, path string) (string, error)) func(context.Context, 
 }
 
 // flipPair leaves a majority with every entry between them. This is safe only if the damaged node notices its loss.
-func flipPair(ctx context.Context, a *Act) error {
+func flipPair(ctx context.Context, a *Action) error {
 	late := a.Nodes[:(len(a.Nodes)-1)/2]
 	victim := a.Nodes[len(a.Nodes)-1]
 	others := a.Nodes[(len(a.Nodes)-1)/2 : len(a.Nodes)-1]
@@ -196,10 +196,10 @@ func newestOf(files []string) (newest string, err error) {
 // leastSegment is how much a segment must hold to be worth a flip.
 const leastSegment = 16 << 10
 
-func flip(a *Act, path string) (string, error) { return flipAfter(a, path, 0) }
+func flip(a *Action, path string) (string, error) { return flipAfter(a, path, 0) }
 
 // flipAfter flips bits behind the given part of the used bytes.
-func flipAfter(a *Act, path string, part float64) (string, error) {
+func flipAfter(a *Action, path string, part float64) (string, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return "", err
@@ -274,7 +274,7 @@ func usedBytes(f *os.File) (int64, error) {
 	return max(1, info.Size()), nil
 }
 
-func cut(a *Act, path string) (string, error) {
+func cut(a *Action, path string) (string, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return "", err
@@ -294,9 +294,9 @@ func cut(a *Act, path string) (string, error) {
 	return fmt.Sprintf("cut from %d used bytes to %d", used, size), nil
 }
 
-func (a *Act) staleDir() string { return filepath.Join(a.TmpDir, fmt.Sprintf("stale-%d", a.ID)) }
+func (a *Action) staleDir() string { return filepath.Join(a.TmpDir, fmt.Sprintf("stale-%d", a.ID)) }
 
-func stale(_ context.Context, a *Act) error {
+func stale(_ context.Context, a *Action) error {
 	n := a.Nodes[0]
 	files, err := victims(n)
 	if err != nil {
@@ -311,7 +311,7 @@ func stale(_ context.Context, a *Act) error {
 	return nil
 }
 
-func putBack(ctx context.Context, a *Act) error {
+func putBack(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
 	if err := killFor(ctx, a, n); err != nil {
 		return err

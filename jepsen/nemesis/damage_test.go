@@ -18,7 +18,7 @@ func TestBitFlipsReachTheFileAndNeverCancelOut(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "a.seg")
 		before := bytes.Repeat([]byte{7}, 3) // so few bytes that offsets repeat
 		require.NoError(t, os.WriteFile(path, before, 0o600))
-		_, err := flip(&Act{Rand: rand.New(rand.NewPCG(seed, 1))}, path)
+		_, err := flip(&Action{Rand: rand.New(rand.NewPCG(seed, 1))}, path)
 		require.NoError(t, err)
 		after, err := os.ReadFile(path)
 		require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestTheNewestSegmentIsTheLastThatHoldsSomething(t *testing.T) {
 
 // A rule that hands packets to user space ends the chain for them, so the drop rules must come first.
 func TestPartitionRulesPrecedeDelayRules(t *testing.T) {
-	a := &Act{ID: 7}
+	a := &Action{ID: 7}
 	require.True(t, a.dropping(&control.Node{Host: "n1"}, &control.Node{Host: "n2", Addr: "10.0.0.2"}).First)
 }
 

@@ -23,9 +23,9 @@ func destinationFaults() []Fault {
 // may have them.
 var modes = []string{"503", "429", "reset", "200-reset", "hang", "slow", "flaky", "flaky-keep"}
 
-func refuseAll(ctx context.Context, a *Act) error { return failWith(ctx, a, "strict", "400") }
+func refuseAll(ctx context.Context, a *Action) error { return failWith(ctx, a, "strict", "400") }
 
-func failDestination(ctx context.Context, a *Act) error {
+func failDestination(ctx context.Context, a *Action) error {
 	emitter := a.Emitters[a.Rand.IntN(len(a.Emitters))]
 	if a.Rand.IntN(3) == 0 {
 		emitter = "strict" // the one that gives up: dead letters
@@ -43,7 +43,7 @@ func failDestination(ctx context.Context, a *Act) error {
 	return failWith(ctx, a, emitter, mode)
 }
 
-func failWith(ctx context.Context, a *Act, emitter, mode string) error {
+func failWith(ctx context.Context, a *Action, emitter, mode string) error {
 	if !a.seize(emitter) { // the end of either act would end both
 		a.log(history.Skipped, "the destination of %s fails already", emitter)
 		return nil
@@ -66,4 +66,4 @@ func failWith(ctx context.Context, a *Act, emitter, mode string) error {
 	return nil
 }
 
-func countFailures(context.Context, *Act) error { return nil } // counted when it is undone
+func countFailures(context.Context, *Action) error { return nil } // counted when it is undone

@@ -29,7 +29,7 @@ func diskFaults() []Fault {
 }
 
 // trace attaches strace to a node; it is detached at the end.
-func (a *Act) trace(n *control.Node, inject string) (out string, err error) {
+func (a *Action) trace(n *control.Node, inject string) (out string, err error) {
 	pid := n.Process.PID()
 	if pid == 0 {
 		return "", fmt.Errorf("%s: %w", n.Host, control.ErrNotRunning)
@@ -60,16 +60,16 @@ func injected(out string) int {
 	return strings.Count(string(b), "(INJECTED)") + strings.Count(string(b), "(DELAYED)")
 }
 
-func (a *Act) traceFile() string {
+func (a *Action) traceFile() string {
 	return filepath.Join(a.TmpDir, fmt.Sprintf("strace-%d-%s.txt", a.ID, a.Nodes[0].Host))
 }
 
-func slowSync(_ context.Context, a *Act) error {
+func slowSync(_ context.Context, a *Action) error {
 	_, err := a.trace(a.Nodes[0], fmt.Sprintf("delay_exit=%d", (100+a.Rand.IntN(700))*1000))
 	return err
 }
 
-func countTrace(_ context.Context, a *Act) error {
+func countTrace(_ context.Context, a *Action) error {
 	n := injected(a.traceFile())
 	if n == 0 {
 		return errors.New("no call was delayed")
@@ -78,7 +78,7 @@ func countTrace(_ context.Context, a *Act) error {
 	return nil
 }
 
-func failSync(_ context.Context, a *Act) error {
+func failSync(_ context.Context, a *Action) error {
 	n := a.Nodes[0]
 	a.allow(n, control.ExitDiskFault)
 	a.later(func(ctx context.Context) error { return restart(ctx, a, n) })
@@ -88,7 +88,7 @@ func failSync(_ context.Context, a *Act) error {
 
 // afterFailedSync: the process must have ended by itself (I11); one that runs on after failed fsyncs is a
 // violation, and is killed so that it comes back clean.
-func afterFailedSync(ctx context.Context, a *Act) error {
+func afterFailedSync(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
 	bound, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -110,14 +110,14 @@ func afterFailedSync(ctx context.Context, a *Act) error {
 	return nil
 }
 
-func fillData(ctx context.Context, a *Act) error {
+func fillData(ctx context.Context, a *Action) error {
 	a.allow(a.Nodes[0], control.ExitDiskFault) // once the segments that stand ready are used up too
 	return fill(a, a.Nodes[0].Data)
 }
 
-func fillDLQ(ctx context.Context, a *Act) error { return fill(a, a.Nodes[0].DLQ) }
+func fillDLQ(ctx context.Context, a *Action) error { return fill(a, a.Nodes[0].DLQ) }
 
-func fill(a *Act, v *control.Volume) error {
+func fill(a *Action, v *control.Volume) error {
 	n := a.Nodes[0]
 	a.later(func(ctx context.Context) error {
 		if err := v.Unfill(); err != nil {

@@ -25,7 +25,7 @@ const churnBound = 90 * time.Second
 // removedBound is how long a removed node that can reach the others may take to learn it, drain and end.
 const removedBound = 30 * time.Second
 
-func churn(ctx context.Context, a *Act) error {
+func churn(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
 	a.Hold = 0
 	if !a.member.TryLock() {
@@ -51,7 +51,7 @@ func churn(ctx context.Context, a *Act) error {
 }
 
 // changeMember takes a node's membership or vote, in one of four ways, and gives it back.
-func changeMember(ctx context.Context, a *Act, n *control.Node) (what string, err error) {
+func changeMember(ctx context.Context, a *Action, n *control.Node) (what string, err error) {
 	switch mode := a.Rand.IntN(4); mode {
 	case 0:
 		if err := a.Demote(ctx, n.ID); err != nil {
@@ -106,7 +106,7 @@ func changeMember(ctx context.Context, a *Act, n *control.Node) (what string, er
 }
 
 // ends waits for a removed node to end by itself, in the way it should.
-func ends(ctx context.Context, a *Act, n *control.Node) error {
+func ends(ctx context.Context, a *Action, n *control.Node) error {
 	bound, cancel := context.WithTimeout(ctx, removedBound)
 	defer cancel()
 	exit, err := n.Process.Wait(bound)
@@ -124,7 +124,7 @@ func ends(ctx context.Context, a *Act, n *control.Node) error {
 }
 
 // member makes a node a voter again: joined before it is started, since without that it does not stay up.
-func member(ctx context.Context, a *Act, n *control.Node) error {
+func member(ctx context.Context, a *Action, n *control.Node) error {
 	joined := make(chan error, 1)
 	go func() { joined <- a.Join(ctx, n.ID) }()
 	tick := time.NewTicker(500 * time.Millisecond)

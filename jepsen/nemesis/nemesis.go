@@ -126,7 +126,7 @@ func (e *Env) release(nodes []*control.Node) {
 }
 
 // Act is one activation of one kind.
-type Act struct {
+type Action struct {
 	*Env
 	ID     int
 	Kind   string
@@ -139,7 +139,7 @@ type Act struct {
 	withdraw []func() // what it allowed
 }
 
-func (a *Act) log(phase, format string, args ...any) {
+func (a *Action) log(phase, format string, args ...any) {
 	var targets []string
 	for _, n := range a.Nodes {
 		targets = append(targets, n.Host)
@@ -149,16 +149,16 @@ func (a *Act) log(phase, format string, args ...any) {
 	})
 }
 
-func (a *Act) confirm(format string, args ...any) { a.log(history.Confirmed, format, args...) }
+func (a *Action) confirm(format string, args ...any) { a.log(history.Confirmed, format, args...) }
 
 // allow lets a node's process end by itself with these exit codes until the act is over and, where it did
 // damage, healed.
-func (a *Act) allow(n *control.Node, codes ...int) {
+func (a *Action) allow(n *control.Node, codes ...int) {
 	a.withdraw = append(a.withdraw, n.Allow(codes...))
 }
 
 // later registers what undoes a step; the steps are undone in reverse order.
-func (a *Act) later(f func(context.Context) error) { a.undo = append(a.undo, f) }
+func (a *Action) later(f func(context.Context) error) { a.undo = append(a.undo, f) }
 
 // Fault describes one kind of fault.
 type Fault struct {
@@ -180,8 +180,8 @@ type Fault struct {
 	// Bound of begin, when it is not beginBound.
 	Bound time.Duration
 
-	begin func(ctx context.Context, a *Act) error
-	end   func(ctx context.Context, a *Act) error // before the undo steps; may be nil
+	begin func(ctx context.Context, a *Action) error
+	end   func(ctx context.Context, a *Action) error // before the undo steps; may be nil
 }
 
 // Kinds lists every fault, by the order of the README.

@@ -21,10 +21,10 @@ func networkFaults() []Fault {
 	}
 }
 
-func (a *Act) mark() string { return fmt.Sprintf("pj%d", a.ID) }
+func (a *Action) mark() string { return fmt.Sprintf("pj%d", a.ID) }
 
 // hosts returns all nodes in random order, the leader first when asked for.
-func (a *Act) hosts(leaderFirst bool) []*control.Node {
+func (a *Action) hosts(leaderFirst bool) []*control.Node {
 	nodes := a.Cluster.Nodes()
 	a.Rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	if leader := a.Leader(); leaderFirst && leader != "" {
@@ -39,15 +39,15 @@ func (a *Act) hosts(leaderFirst bool) []*control.Node {
 
 // block drops at `at` what comes from `from`, before any other rule: one that holds packets back in user
 // space accepts them there, and what is accepted comes to no later rule.
-func (a *Act) block(ctx context.Context, at, from *control.Node) error {
+func (a *Action) block(ctx context.Context, at, from *control.Node) error {
 	return a.rule(ctx, a.dropping(at, from))
 }
 
-func (a *Act) dropping(at, from *control.Node) control.Rule {
+func (a *Action) dropping(at, from *control.Node) control.Rule {
 	return control.Rule{Host: at.Host, Chain: "INPUT", Match: []string{"-s", from.Addr}, Jump: []string{"DROP"}, First: true, Mark: a.mark()}
 }
 
-func (a *Act) rule(ctx context.Context, r control.Rule) error {
+func (a *Action) rule(ctx context.Context, r control.Rule) error {
 	if err := r.Add(ctx, a.Cluster.Net); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (a *Act) rule(ctx context.Context, r control.Rule) error {
 	return nil
 }
 
-func (a *Act) split(ctx context.Context, left, right []*control.Node) error {
+func (a *Action) split(ctx context.Context, left, right []*control.Node) error {
 	var errs []error
 	for _, l := range left {
 		for _, r := range right {
@@ -65,14 +65,14 @@ func (a *Act) split(ctx context.Context, left, right []*control.Node) error {
 	return errors.Join(errs...)
 }
 
-func partition(ctx context.Context, a *Act) error {
+func partition(ctx context.Context, a *Action) error {
 	nodes := a.hosts(a.Rand.IntN(2) == 0)
 	cut := 1 + a.Rand.IntN(len(nodes)/2)
 	a.Nodes = nodes[:cut]
 	return a.split(ctx, nodes[:cut], nodes[cut:])
 }
 
-func oneWay(ctx context.Context, a *Act) error {
+func oneWay(ctx context.Context, a *Action) error {
 	nodes := a.hosts(a.Rand.IntN(4) != 0)
 	a.Nodes = nodes[:1]
 	deaf := a.Rand.IntN(2) == 0
@@ -87,7 +87,7 @@ func oneWay(ctx context.Context, a *Act) error {
 	return errors.Join(errs...)
 }
 
-func bridge(ctx context.Context, a *Act) error {
+func bridge(ctx context.Context, a *Action) error {
 	nodes := a.hosts(false)
 	a.Nodes = nodes[:1]
 	half := 1 + (len(nodes)-1)/2
@@ -95,7 +95,7 @@ func bridge(ctx context.Context, a *Act) error {
 }
 
 // between adds one rule per peer at a minority of the nodes.
-func (a *Act) between(ctx context.Context, match, jump []string) error {
+func (a *Action) between(ctx context.Context, match, jump []string) error {
 	nodes := a.hosts(a.Rand.IntN(2) == 0)
 	a.Nodes = nodes[:1+a.Rand.IntN(max(1, len(nodes)/2))]
 	var errs []error
@@ -110,16 +110,16 @@ func (a *Act) between(ctx context.Context, match, jump []string) error {
 	return errors.Join(errs...)
 }
 
-func loss(ctx context.Context, a *Act) error {
+func loss(ctx context.Context, a *Action) error {
 	return a.between(ctx, []string{"-m", "statistic", "--mode", "random", "--probability", "0.2"}, []string{"DROP"})
 }
 
-func reset(ctx context.Context, a *Act) error {
+func reset(ctx context.Context, a *Action) error {
 	return a.between(ctx, []string{"-p", "tcp", "-m", "statistic", "--mode", "random", "--probability", "0.01"}, []string{"REJECT", "--reject-with", "tcp-reset"})
 }
 
 // countHits confirms by the counters of this fault's own rules.
-func countHits(ctx context.Context, a *Act) error {
+func countHits(ctx context.Context, a *Action) error {
 	var sum int64
 	for _, n := range a.Cluster.Nodes() {
 		hits, err := control.Hits(ctx, a.Cluster.Net, n.Host, a.mark())
@@ -135,7 +135,7 @@ func countHits(ctx context.Context, a *Act) error {
 	return nil
 }
 
-func delay(ctx context.Context, a *Act) error {
+func delay(ctx context.Context, a *Action) error {
 	nodes := a.hosts(a.Rand.IntN(2) == 0)
 	a.Nodes = nodes[:1]
 	var peers []string

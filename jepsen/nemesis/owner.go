@@ -20,7 +20,7 @@ func ownerFaults() []Fault {
 // moveBound is how long an emitter may take to move: the lease, 5 s of silence, an election, on a busy machine.
 const moveBound = 30 * time.Second
 
-func cutOwner(ctx context.Context, a *Act) error {
+func cutOwner(ctx context.Context, a *Action) error {
 	emitter := "hook" // one event each: the most attempts
 	if !slices.Contains(a.Emitters, emitter) || a.Rand.IntN(4) == 0 {
 		emitter = a.Emitters[a.Rand.IntN(len(a.Emitters))]

@@ -30,16 +30,16 @@ func powerFaults() []Fault {
 
 // cutFlag: mostly a plain power cut, at times one right after a journal commit, which tears appends and
 // leaves empty files.
-func cutFlag(a *Act) uint32 {
+func cutFlag(a *Action) uint32 {
 	if a.Rand.IntN(3) == 0 {
 		return control.ShutdownFlush
 	}
 	return control.ShutdownDrop
 }
 
-func power(ctx context.Context, a *Act) error { return cutPower(ctx, a, cutFlag(a)) }
+func power(ctx context.Context, a *Action) error { return cutPower(ctx, a, cutFlag(a)) }
 
-func cutPower(ctx context.Context, a *Act, flag uint32) error {
+func cutPower(ctx context.Context, a *Action, flag uint32) error {
 	a.Hold = min(a.Hold, 6*time.Second)
 	a.later(func(ctx context.Context) error { return restartAll(ctx, a, a.Nodes) })
 	if err := cutAll(ctx, a, a.Nodes, flag); err != nil {
@@ -50,7 +50,7 @@ func cutPower(ctx context.Context, a *Act, flag uint32) error {
 }
 
 // cutAll cuts the power of nodes at once.
-func cutAll(ctx context.Context, a *Act, nodes []*control.Node, flag uint32) error {
+func cutAll(ctx context.Context, a *Action, nodes []*control.Node, flag uint32) error {
 	return each(nodes, func(n *control.Node) error {
 		exit, err := a.Cluster.PowerCut(ctx, n, flag)
 		if err == nil {
@@ -63,7 +63,7 @@ func cutAll(ctx context.Context, a *Act, nodes []*control.Node, flag uint32) err
 // powerFresh cuts the power of all a moment after all was synced. A node that acknowledges before its fsync
 // loses nothing visible by a cut at any time: a log that ends below its own mark refuses to start. This
 // leaves the marks behind.
-func powerFresh(ctx context.Context, a *Act) error {
+func powerFresh(ctx context.Context, a *Action) error {
 	a.Hold = min(a.Hold, time.Second)
 	if err := fresh(a, a.Nodes); err != nil {
 		return err
@@ -73,7 +73,7 @@ func powerFresh(ctx context.Context, a *Act) error {
 
 // powerName cuts the power of all when a file of the file emitter has just got its name. Later the journal of
 // the file system would have made it durable by itself, with whatever else it commits.
-func powerName(ctx context.Context, a *Act) error {
+func powerName(ctx context.Context, a *Action) error {
 	a.Hold = min(a.Hold, time.Second)
 	before := delivered(a.Nodes)
 	for end := time.Now().Add(3 * time.Second); delivered(a.Nodes) <= before && time.Now().Before(end); {
@@ -94,7 +94,7 @@ func delivered(nodes []*control.Node) (n int) {
 
 // fresh syncs the volumes and lets a moment pass, too short for most marks, long enough for some
 // acknowledgements.
-func fresh(a *Act, nodes []*control.Node) error {
+func fresh(a *Action, nodes []*control.Node) error {
 	err := each(nodes, func(n *control.Node) error { return errors.Join(n.Data.Sync(), n.DLQ.Sync()) })
 	time.Sleep(time.Duration(20+a.Rand.IntN(100)) * time.Millisecond)
 	return err
@@ -103,7 +103,7 @@ func fresh(a *Act, nodes []*control.Node) error {
 // pauseKill leaves a majority that lacks acknowledged events, unless every one was fsynced on a majority. One
 // node (A) is paused while the others commit. Then one of these (B) loses power, the last one (C) is paused,
 // A resumes and B restarts. With more than three nodes, the others share the part of A or C.
-func pauseKill(ctx context.Context, a *Act) error {
+func pauseKill(ctx context.Context, a *Action) error {
 	third := max(1, (len(a.Nodes)-1)/2)
 	late, rest := a.Nodes[:third], a.Nodes[third:]
 	victims, others := rest[:1], rest[1:]

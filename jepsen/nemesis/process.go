@@ -23,7 +23,7 @@ func processFaults() []Fault {
 	}
 }
 
-func kill(ctx context.Context, a *Act) error {
+func kill(ctx context.Context, a *Action) error {
 	a.later(func(ctx context.Context) error {
 		order := a.Rand.Perm(len(a.Nodes))
 		for _, i := range order {
@@ -50,7 +50,7 @@ func kill(ctx context.Context, a *Act) error {
 	return err
 }
 
-func pause(_ context.Context, a *Act) error {
+func pause(_ context.Context, a *Action) error {
 	a.later(func(context.Context) error {
 		return each(a.Nodes, func(n *control.Node) error { return n.Process.Signal(syscall.SIGCONT) })
 	})
@@ -62,7 +62,7 @@ func pause(_ context.Context, a *Act) error {
 }
 
 // pauseOne stops one process. For most kinds that is a step on the way, so it confirms nothing.
-func pauseOne(a *Act, n *control.Node) error {
+func pauseOne(a *Action, n *control.Node) error {
 	if err := n.Process.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func pauseOne(a *Act, n *control.Node) error {
 	return fmt.Errorf("SIGSTOP had no effect within a second")
 }
 
-func gracefully(ctx context.Context, a *Act) error {
+func gracefully(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
 	a.later(func(ctx context.Context) error { return restart(ctx, a, n) })
 	leader := a.Leader() == n.Host

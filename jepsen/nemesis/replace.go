@@ -10,7 +10,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-func loseDisk(ctx context.Context, a *Act) error {
+func loseDisk(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
 	if err := replace(ctx, a, n); err != nil { // it acts alone, on a healthy cluster: it must work
 		a.log(history.Violation, "%s could not be replaced: %v", n.Host, err)
@@ -21,7 +21,7 @@ func loseDisk(ctx context.Context, a *Act) error {
 }
 
 // replace gives a node an empty disk, sees it refused under its old id, and lets it join under a new one.
-func replace(ctx context.Context, a *Act, n *control.Node) error {
+func replace(ctx context.Context, a *Action, n *control.Node) error {
 	if err := a.Cluster.LoseDisk(ctx, n); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ const joinBound = 40 * time.Second
 // replaceAll replaces every node in turn, the leader last. What was pending when it began may afterwards be
 // known only from what a snapshot and the log behind it brought to each new node; and each snapshot but the
 // first comes from a node that was itself set up from one.
-func replaceAll(ctx context.Context, a *Act) error {
+func replaceAll(ctx context.Context, a *Action) error {
 	a.Hold = 0
 	if err := cutLogs(ctx, a); err != nil {
 		return err
@@ -125,7 +125,7 @@ func replaceAll(ctx context.Context, a *Act) error {
 
 // cutLogs takes snapshots until every log begins above its first entries, as far as the channels' retention
 // lets it.
-func cutLogs(ctx context.Context, a *Act) error {
+func cutLogs(ctx context.Context, a *Action) error {
 	for range 10 {
 		if err := snapshots(ctx, a); err != nil {
 			return err
@@ -146,7 +146,7 @@ func cutLogs(ctx context.Context, a *Act) error {
 }
 
 // snapshots lets some seconds of writes pass, then every node takes a snapshot.
-func snapshots(ctx context.Context, a *Act) error {
+func snapshots(ctx context.Context, a *Action) error {
 	if err := sleep(ctx, 2*time.Second); err != nil {
 		return err
 	}

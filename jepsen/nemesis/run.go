@@ -134,7 +134,7 @@ func until(ctx context.Context, t time.Time) bool {
 // one carries out one activation: claim, begin, hold, end, undo.
 func one(ctx context.Context, env *Env, step Step, id int) {
 	fault, _ := Find(step.Kind)
-	a := &Act{Env: env, ID: id, Kind: step.Kind, Window: step.Window, Hold: step.Hold, Rand: rand.New(rand.NewPCG(step.Salt, 1))}
+	a := &Action{Env: env, ID: id, Kind: step.Kind, Window: step.Window, Hold: step.Hold, Rand: rand.New(rand.NewPCG(step.Salt, 1))}
 	if fault.Damage {
 		if err := healthy(ctx, env); err != nil {
 			a.log(history.Note, "left out: not all nodes were healthy before it: %v", err)
@@ -181,13 +181,13 @@ func one(ctx context.Context, env *Env, step Step, id int) {
 	}
 }
 
-func (a *Act) attempt(ctx context.Context, bound time.Duration, f func(context.Context, *Act) error) error {
+func (a *Action) attempt(ctx context.Context, bound time.Duration, f func(context.Context, *Action) error) error {
 	ctx, cancel := context.WithTimeout(ctx, bound)
 	defer cancel()
 	return f(ctx, a)
 }
 
-func (a *Act) undoAll(ctx context.Context) error {
+func (a *Action) undoAll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, endBound)
 	defer cancel()
 	var errs []error
@@ -210,7 +210,7 @@ func howMany(nodes, total int, r *rand.Rand) int {
 }
 
 // restart makes sure that a node runs again; it says so when the node ended again at once.
-func restart(ctx context.Context, a *Act, n *control.Node) error {
+func restart(ctx context.Context, a *Action, n *control.Node) error {
 	if n.Process.Running() {
 		return nil
 	}
@@ -227,7 +227,7 @@ func restart(ctx context.Context, a *Act, n *control.Node) error {
 }
 
 // started records that a node's process runs anew.
-func (a *Act) started(n *control.Node) {
+func (a *Action) started(n *control.Node) {
 	a.Env.Log(history.Fault{T: a.Clock.Now(), Phase: history.Started, ID: a.ID, Kind: a.Kind, Window: a.Window, Targets: []string{n.Host}, Wall: time.Now().UnixNano()})
 }
 

@@ -24,7 +24,7 @@ const (
 // powerUnsynced loses an acknowledged event if the leader counts its own copy before its fsync (I1). The event
 // reaches the smallest majority, and the leader loses its copy. The leader and the other followers then form a
 // majority without the event.
-func powerUnsynced(ctx context.Context, a *Act) error {
+func powerUnsynced(ctx context.Context, a *Action) error {
 	if err := a.Healthy(ctx); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func powerUnsynced(ctx context.Context, a *Act) error {
 
 // awaitIdleLog gives the emitters time to commit their last results. A busy log hides the bug, because Raft
 // commits nothing while its next write waits for the running fsync.
-func awaitIdleLog(ctx context.Context, a *Act) {
+func awaitIdleLog(ctx context.Context, a *Action) {
 	for end := time.Now().Add(idleBound); time.Now().Before(end); {
 		before := a.Applied()
 		if sleep(ctx, idleAfter) != nil || a.Applied() == before {
@@ -72,7 +72,7 @@ func awaitIdleLog(ctx context.Context, a *Act) {
 }
 
 // writeUnsynced makes the leader's fsyncs hang before they begin, and sends it one event. The checkers judge the answer.
-func writeUnsynced(ctx context.Context, a *Act, leader *control.Node) error {
+func writeUnsynced(ctx context.Context, a *Action, leader *control.Node) error {
 	if _, err := a.trace(leader, fmt.Sprintf("delay_enter=%d", syncHang.Microseconds())); err != nil {
 		return err
 	}
@@ -96,6 +96,6 @@ func traced(pid int) bool {
 	})
 }
 
-func restartAll(ctx context.Context, a *Act, nodes []*control.Node) error {
+func restartAll(ctx context.Context, a *Action, nodes []*control.Node) error {
 	return each(nodes, func(n *control.Node) error { return restart(ctx, a, n) })
 }

@@ -57,8 +57,8 @@ func live(objects []Object) (log []Object) {
 }
 
 func (l *Log) addObject(o Object, apply func(index, term uint64, data []byte) error) error {
-	if n, epoch := len(l.Holders), le.Uint64(o.Data[epochAt:]); n == 0 || l.Holders[n-1].Epoch != epoch {
-		l.Holders = append(l.Holders, Holder{Owner{Node: o.Node, Epoch: epoch, Since: o.Stored}, uint64(len(l.Entries)) + 1})
+	if n, epoch := len(l.ActiveNodes), le.Uint64(o.Data[epochAt:]); n == 0 || l.ActiveNodes[n-1].Epoch != epoch {
+		l.ActiveNodes = append(l.ActiveNodes, ActiveNode{Owner{Node: o.Node, Epoch: epoch, Since: o.Stored}, uint64(len(l.Entries)) + 1})
 	}
 	for b := o.Data[entriesAt : len(o.Data)-checksumBytes]; len(b) > 0; {
 		if len(b) < entryAt || int(le.Uint32(b[lengthAt:])) > len(b)-entryAt {
@@ -80,7 +80,7 @@ func (l *Log) addObject(o Object, apply func(index, term uint64, data []byte) er
 }
 
 // Holder is one epoch of a log in a bucket. Since is the time of its first fence.
-type Holder struct {
+type ActiveNode struct {
 	Owner
 	First uint64 // the index of its first entry
 }

@@ -85,7 +85,7 @@ type Log struct {
 	Node    string  `json:"node"`
 	Entries []Entry `json:"entries"`
 	// Holders is set for a log in a bucket.
-	Holders []Holder `json:"active_nodes,omitempty"`
+	ActiveNodes []ActiveNode `json:"active_nodes,omitempty"`
 	// Problem is why the log could not be read to its end; empty when it could.
 	Problem string `json:"problem,omitempty"`
 	// StrayAt is set if Problem names only one sector, after the last whole batch. It is the byte offset of that
@@ -104,7 +104,7 @@ type State struct {
 	Duplicates map[string]uint64
 	// Undecided has the channels with a source plugin. This package does not know which of its requests count.
 	Undecided map[string]bool
-	Refused   int                // requests that were stale
+	Rejected  int                // requests that were stale
 	Offsets   map[string]Offset  // channel + source + partition
 	Owners    map[string][]Owner // by emitter name, in order
 }
@@ -274,7 +274,7 @@ func (s *State) assign(e Entry, a *Assign, emitter string) {
 
 func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 	if ch == nil || b.SpecVersion != ch.version {
-		s.Refused++
+		s.Rejected++
 		return
 	}
 	if b.OfSource {

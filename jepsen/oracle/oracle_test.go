@@ -29,7 +29,7 @@ func TestAStaleRequestCountsNothing(t *testing.T) {
 	again := Entry{Index: 4, Commands: []Command{{Put: &Put{Name: "c", Spec: "b", WindowNanos: 100}}}}
 	s := Apply([]Entry{created(2, "c", 100), changed, again, wrote(5, 1, 2, 1, "old"), wrote(6, 1, 2, 2, "new"), wrote(7, 1, 9, 1, "none")})
 	require.Equal(t, []Accepted{{"6.0", "/s", "new"}}, s.Accepted["c"])
-	require.Equal(t, 2, s.Refused)
+	require.Equal(t, 2, s.Rejected)
 }
 
 func TestOrdinalsCountThroughAllRequestsOfAnEntry(t *testing.T) {

@@ -54,7 +54,7 @@ func (r *run) write(ctx context.Context, prefix string, from, n int) (map[string
 		if a.Outcome != client.Done {
 			return errors.New(c.Node + ": " + a.Error())
 		}
-		var answer client.IngestAnswer
+		var answer client.IngestResponse
 		if err := json.Unmarshal(a.Body, &answer); err != nil {
 			return err
 		}

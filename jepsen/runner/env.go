@@ -126,7 +126,7 @@ func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 
 // stands reports whether a refusal says that the change is there: of an earlier try, whose answer did not
 // arrive.
-func stands(method string, a client.Answer) bool {
+func stands(method string, a client.Response) bool {
 	if a.Status != http.StatusConflict {
 		return false
 	}

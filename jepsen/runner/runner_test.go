@@ -125,8 +125,8 @@ func TestOptionsNameEverythingThatIsWrong(t *testing.T) {
 }
 
 func TestRetryRecognizesAnAppliedMembershipChange(t *testing.T) {
-	refused := func(detail string) client.Answer {
-		return client.Answer{Outcome: client.NotDone, Status: http.StatusConflict, Body: []byte(`{"detail":"rejected: ` + detail + `"}`)}
+	refused := func(detail string) client.Response {
+		return client.Response{Outcome: client.NotDone, Status: http.StatusConflict, Body: []byte(`{"detail":"rejected: ` + detail + `"}`)}
 	}
 	require.True(t, stands(http.MethodPost, refused("n2r2 is a voter already")))
 	require.True(t, stands(http.MethodPost, refused("n4 is a member already")))

@@ -63,10 +63,10 @@ func drawChannel(d dice, name string, troubled bool) channel {
 	}
 	switch c.TroubleOneIn = 20; {
 	case troubled && d.oneIn(2):
-		c.Troubles, c.TroubleOneIn = []history.Trouble{pick(d, history.Failing, history.Failing, history.Refused)}, pick(d, 6, 20)
+		c.Troubles, c.TroubleOneIn = []history.Trouble{pick(d, history.Failing, history.Failing, history.Rejected)}, pick(d, 6, 20)
 		c.Rate, c.Order = pick[float64](d, 10, 40, 40), pick(d, "none", "none", "key") // retries pile up
 	case troubled || !d.oneIn(3):
-		c.Troubles = some(d, 3, history.Refused, history.Failing, history.Failing, history.Hanging, history.Limited, history.Unanswered, history.Unwritable)
+		c.Troubles = some(d, 3, history.Rejected, history.Failing, history.Failing, history.Hanging, history.Limited, history.NoResponse, history.Unwritable)
 	}
 	if c.Rate > 10 {
 		c.Batch, c.Inbound = 20, false // each request takes a block of the log

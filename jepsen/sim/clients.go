@@ -66,7 +66,7 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 		running.Go(func() { must(reader.Run(stop)) })
 	}
 	if r.plan.Timed {
-		repeats, watch := made(workload.NewRepeats(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
+		repeats, watch := made(workload.NewResender(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
 		running.Go(func() { must(repeats.Run(stop)) })
 		running.Go(func() { must(watch.Run(stop)) })
 	}

@@ -101,7 +101,7 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 	}
 	switch try := d.tries[a.Emitter+" "+name]; {
 	case d.mended:
-	case p.Trouble == history.Refused:
+	case p.Trouble == history.Rejected:
 		return reaction{status: http.StatusBadRequest}
 	case p.Trouble == history.Failing:
 		return reaction{status: http.StatusInternalServerError}
@@ -111,7 +111,7 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 		return reaction{takes: time.Hour}
 	case p.Trouble == history.Limited && try <= 2:
 		return reaction{status: http.StatusTooManyRequests, retryAfter: 3 * time.Second}
-	case p.Trouble == history.Unanswered && try == 1:
+	case p.Trouble == history.NoResponse && try == 1:
 		return reaction{kept: true}
 	}
 	return accepted

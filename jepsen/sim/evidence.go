@@ -114,7 +114,7 @@ func (r *run) evidence() check.Input {
 		in.Emitters = append(in.Emitters, check.EmitterInfo{Channel: workload.Offsets, Name: "offsets-hook", Kind: "webhook"})
 	}
 	for _, a := range r.acts {
-		in.Acts = append(in.Acts, *a)
+		in.Actions = append(in.Actions, *a)
 	}
 	time.Sleep(latestRequest) // for attempts and uploads on their way
 	r.readDisks(&in)

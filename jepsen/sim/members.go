@@ -202,7 +202,7 @@ func restore(a *act) {
 	}
 	a.stopObserving() // the new cluster uses the same indexes and terms for other entries
 	defer a.observe()
-	var file client.Answer
+	var file client.Response
 	if !a.until("a backup is taken", func(ctx context.Context) error {
 		file = a.anyClient().Do(ctx, http.MethodPost, "/v1/cluster/backup", url.Values{"reason": {a.reason()}}, "", nil)
 		return errorOf(file)

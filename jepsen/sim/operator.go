@@ -47,7 +47,7 @@ type operator struct {
 	mu        sync.Mutex
 	specs     map[string]channel            // as last applied
 	contracts map[string]*check.EmitterInfo // by emitter
-	acts      []*history.Act
+	acts      []*history.Action
 	busy      map[string]bool
 }
 
@@ -93,9 +93,9 @@ func (a *act) channel() (channel, int) {
 }
 
 // record starts an act with an unknown outcome. Only this step changes it, and the checkers read it after all steps.
-func (a *act) record(kind history.ActKind) *history.Act {
+func (a *act) record(kind history.ActionKind) *history.Action {
 	c, _ := a.channel()
-	record := &history.Act{Kind: kind, From: a.clock.Now(), To: math.MaxInt64, Channel: c.Name, Emitter: a.Target}
+	record := &history.Action{Kind: kind, From: a.clock.Now(), To: math.MaxInt64, Channel: c.Name, Emitter: a.Target}
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
 	a.acts = append(a.acts, record)
@@ -107,7 +107,7 @@ func (a *act) reason() string { return fmt.Sprint("step ", a.id) }
 // errUnknown marks a request that may still take effect.
 var errUnknown = errors.New("unknown outcome")
 
-func errorOf(a client.Answer) error {
+func errorOf(a client.Response) error {
 	switch a.Outcome {
 	case client.Done:
 		return nil
@@ -184,7 +184,7 @@ func (a *act) changeSpec(change func(c *channel, target int)) {
 }
 
 // noteSpec tells the checkers the new selection of the act's emitter, and the contract of an emitter that it has added.
-func (a *act) noteSpec(c channel, change history.Act) {
+func (a *act) noteSpec(c channel, change history.Action) {
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
 	a.specs[c.Name] = c

@@ -60,11 +60,11 @@ var answerStates = map[string]string{
 // evidentStates are found in the evidence of a run.
 var evidentStates = map[string]func(check.Input) bool{
 	"a write with an unknown outcome had been committed": committedUnknown,
-	"a standby took over the bucket":                     func(in check.Input) bool { return in.Expect.Bucket && len(in.Logs["bucket"].Holders) > 1 },
+	"a standby took over the bucket":                     func(in check.Input) bool { return in.Expect.Bucket && len(in.Logs["bucket"].ActiveNodes) > 1 },
 	"an at-most-once emitter lost an event":              inLedger(func(row client.LedgerRow) bool { return row.Lost > 0 }),
 	"a drained emitter was removed":                      inLedger(func(row client.LedgerRow) bool { return row.Removed }),
 	"a job gave up on events": func(in check.Input) bool {
-		return slices.ContainsFunc(in.Acts, func(a history.Act) bool { return a.Job != nil && a.Job.Failed > 0 })
+		return slices.ContainsFunc(in.Actions, func(a history.Action) bool { return a.Job != nil && a.Job.Failed > 0 })
 	},
 	"a cluster was restored from a backup": func(in check.Input) bool {
 		return slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return f.Kind == "restore" && f.Phase == history.Confirmed })

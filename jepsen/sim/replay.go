@@ -48,7 +48,7 @@ func (a *act) receiver() (name, to string) {
 }
 
 // settle notes the end of a request about dead letters.
-func (a *act) settle(record *history.Act, result apitype.ActionResult, err error, state string) {
+func (a *act) settle(record *history.Action, result apitype.ActionResult, err error, state string) {
 	if !errors.Is(err, errUnknown) && result.Counts["unknown"] == 0 {
 		record.To = a.clock.Now()
 	}
@@ -109,7 +109,7 @@ func replayDelivered(a *act) {
 }
 
 // runJob starts a job, and may pause or cancel it. A slow rate lets other steps meet it.
-func (a *act) runJob(record *history.Act, request apitype.JobRequest) {
+func (a *act) runJob(record *history.Action, request apitype.JobRequest) {
 	c, _ := a.channel()
 	slow := fmt.Sprintf("%.0f/s", max(2*c.Rate, 1))
 	request.Channel = record.Channel

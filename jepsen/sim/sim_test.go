@@ -88,7 +88,7 @@ func passes(t *testing.T, p plan) result {
 // With the race detector, this also checks the simulator's own goroutines.
 func TestAClusterLosesNothingInAPowerCut(t *testing.T) {
 	p := small(step{At: 2 * time.Second, Kind: "power", Target: "all"}, step{At: 8 * time.Second, Kind: "replay", Target: "a1"})
-	p.Channels[0].Source, p.Channels[0].Troubles = true, []history.Trouble{history.Refused}
+	p.Channels[0].Source, p.Channels[0].Troubles = true, []history.Trouble{history.Rejected}
 	p.Channels[0].Emitters = append(p.Channels[0].Emitters, emitter{Name: "a2", Kind: "plugin", Batch: 5, Concurrency: 4})
 	r := passes(t, p)
 	require.Positive(t, r.Events)

@@ -84,7 +84,7 @@ func (r *recorder) invoke(op history.Op) history.Op {
 }
 
 // complete records how it ended. What the invocation said already is not repeated.
-func (r *recorder) complete(op history.Op, a client.Answer) history.Op {
+func (r *recorder) complete(op history.Op, a client.Response) history.Op {
 	op.T = r.env.Clock.Now()
 	op.IDs, op.Sums, op.Traits, op.From = nil, nil, nil, ""
 	op.Status, op.Problem = a.Status, a.Problem

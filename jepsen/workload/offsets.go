@@ -115,7 +115,7 @@ func (w *OffsetWriter) recover(ctx context.Context) (*history.Offset, bool) {
 	return nil, false
 }
 
-func readOffset(ctx context.Context, rec *recorder, c *client.Client, f, source, partition string) (*history.Offset, client.Answer) {
+func readOffset(ctx context.Context, rec *recorder, c *client.Client, f, source, partition string) (*history.Offset, client.Response) {
 	op := rec.invoke(history.Op{F: f, Node: c.Node, Channel: Offsets, Source: source, Partition: partition})
 	o, a := c.ReadOffset(ctx, Offsets, source, partition)
 	op.Offset = o

@@ -50,20 +50,20 @@ func SplitTimed(all []destination.Attempt) (timed, others []destination.Attempt)
 
 // Repeats writes events to Timed and sends each id twice more: just before its window ends, when it must be a
 // duplicate, and after it is forgotten, when it must be new.
-type Repeats struct {
+type Resender struct {
 	env    *Env
 	window time.Duration
 	out    *history.Writer[history.Op]
 }
 
 // NewRepeats opens its history.
-func NewRepeats(env *Env, window time.Duration) (*Repeats, error) {
+func NewResender(env *Env, window time.Duration) (*Resender, error) {
 	out, err := history.Create[history.Op](filepath.Join(env.Dir, "resends.jsonl"))
-	return &Repeats{env, window, out}, err
+	return &Resender{env, window, out}, err
 }
 
 // Run writes until stop is done. It returns only errors from writing the history.
-func (r *Repeats) Run(stop context.Context) error {
+func (r *Resender) Run(stop context.Context) error {
 	var ids sync.WaitGroup
 	for n := 1; stop.Err() == nil; n++ {
 		ids.Go(func() { r.follow(stop, n) })
@@ -74,7 +74,7 @@ func (r *Repeats) Run(stop context.Context) error {
 }
 
 // follow sends one id three times, a doomed one twice. Each id is a client of its own.
-func (r *Repeats) follow(stop context.Context, n int) {
+func (r *Resender) follow(stop context.Context, n int) {
 	name := fmt.Sprintf("again-%d", n)
 	rec := &recorder{env: r.env, name: name, out: r.out, random: r.env.random(name)}
 	id := name
@@ -100,10 +100,10 @@ func (r *Repeats) follow(stop context.Context, n int) {
 	}
 }
 
-func (r *Repeats) send(ctx context.Context, rec *recorder, id string) bool {
+func (r *Resender) send(ctx context.Context, rec *recorder, id string) bool {
 	c := r.env.Clients[rec.random.IntN(len(r.env.Clients))]
 	body := fmt.Appendf(nil, `[{"specversion":"1.0","id":%q,"source":"/jepsen/%s","type":"jepsen.event"}]`, id, rec.name)
-	op := rec.invoke(history.Op{F: history.Repeat, Node: c.Node, Channel: Timed, IDs: []string{id}})
+	op := rec.invoke(history.Op{F: history.Resend, Node: c.Node, Channel: Timed, IDs: []string{id}})
 	return send(ctx, rec, c, op, nil, body, 1).Outcome == client.Done
 }
 
@@ -132,9 +132,9 @@ func (l *LetterWatch) Run(stop context.Context) error {
 				op.Seen = append(op.Seen, history.Seen{ID: d.ID, Position: d.Position})
 			}
 		}
-		answer := client.Answer{Outcome: client.Done}
+		answer := client.Response{Outcome: client.Done}
 		if err != nil {
-			answer = client.Answer{Err: err}
+			answer = client.Response{Err: err}
 			at++
 		}
 		l.rec.complete(op, answer)

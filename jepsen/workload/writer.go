@@ -122,7 +122,7 @@ func (w *Writer) settle(ctx context.Context, s sent) bool {
 }
 
 // try sends a request once.
-func (w *Writer) try(ctx context.Context, c *client.Client, s sent) client.Answer {
+func (w *Writer) try(ctx context.Context, c *client.Client, s sent) client.Response {
 	op := w.rec.invoke(history.Op{F: history.Write, Node: c.Node, Channel: w.channel, IDs: s.ids, Sums: s.sums, Traits: s.traits})
 	if s.signed == nil {
 		return send(ctx, w.rec, c, op, nil, s.body, len(s.ids))
@@ -153,7 +153,7 @@ func Probe(ctx context.Context, env *Env, c *client.Client, channel string) erro
 }
 
 // send makes one ingest attempt and records its end.
-func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, query url.Values, body []byte, want int) client.Answer {
+func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, query url.Values, body []byte, want int) client.Response {
 	q := url.Values{"detail": {"1"}}
 	for k, v := range query {
 		q[k] = v
@@ -164,7 +164,7 @@ func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, q
 	}
 	a := c.DoWith(ctx, http.MethodPost, "/v1/channels/"+op.Channel+"/events", q, header, body)
 	if a.Outcome == client.Done {
-		var answer client.IngestAnswer
+		var answer client.IngestResponse
 		if err := json.Unmarshal(a.Body, &answer); err != nil {
 			a.Outcome, a.Err = client.Unknown, fmt.Errorf("response: %w", err)
 		} else if len(answer.Events) != want {

@@ -122,7 +122,7 @@ func actionResult(err error) (result, detail string) {
 	switch {
 	case err == nil:
 		return fsm.AuditSuccess, ""
-	case errors.Is(err, cluster.ErrRefused):
+	case errors.Is(err, cluster.ErrRejected):
 		return fsm.AuditRejected, err.Error()
 	case errors.Is(err, cluster.ErrNoLeader), errors.Is(err, cluster.ErrClosed), errors.Is(err, peer.ErrForbidden):
 		return fsm.AuditFailure, err.Error()
@@ -140,7 +140,7 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 		return a.actionProblem(err)
 	case errors.Is(err, peer.ErrForbidden):
 		p = newProblem(http.StatusForbidden, apitype.KindForbidden, title, err.Error()).notCommitted()
-	case errors.Is(err, cluster.ErrRefused):
+	case errors.Is(err, cluster.ErrRejected):
 		p = newProblem(http.StatusConflict, apitype.KindConflict, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrNoLeader), errors.Is(err, audit.ErrNoIntent):
 		p = newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "no leader", err.Error()).notCommitted()

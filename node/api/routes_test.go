@@ -57,7 +57,7 @@ func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 		kind      string
 		committed string
 	}{
-		{cluster.ErrRefused, 409, "conflict", "no"},
+		{cluster.ErrRejected, 409, "conflict", "no"},
 		{cluster.ErrNoLeader, 503, "no-leader", "no"},
 		{cluster.ErrClosed, 503, "shutting-down", "no"},
 		{context.DeadlineExceeded, 504, "unknown-outcome", "unknown"},

@@ -112,10 +112,10 @@ func (b *inBucket) takeOver(ctx context.Context, standby Standby) (err error) {
 	b.log = bucketlog.Log{Log: repairableLog{s.WAL}, Flush: time.Duration(s.cfg.WAL.S3.Flush)}
 	follower := b.bucket.Follow(marker.ClusterID, cache)
 	b.log.Writer, err = follower.TakeOver(ctx, bucket.Config{
-		Holder: bucket.Holder{Node: s.cfg.Node.ID, Address: s.cfg.HTTPAdvertise()},
-		Flush:  b.log.Flush, Waiting: standby.Waiting, Now: b.clusterTime,
+		ActiveNode: bucket.ActiveNode{Node: s.cfg.Node.ID, Address: s.cfg.HTTPAdvertise()},
+		Flush:      b.log.Flush, Waiting: standby.Waiting, Now: b.clusterTime,
 	})
-	if now, known := follower.HolderTime(); known && err == nil {
+	if now, known := follower.ActiveNodeTime(); known && err == nil {
 		return cluster.SaveTime(s.Dir, s.host.Clock, now)
 	}
 	return err

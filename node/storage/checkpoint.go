@@ -46,7 +46,7 @@ func (s *Storage) openCheckpoint() error {
 
 // loadState opens the checkpoint. It returns errState if the checkpoint is damaged.
 func (s *Storage) loadState(path string) (err error) {
-	s.store, err = checkpoint.Open(path, checkpoint.Config{FS: s.host.FS, Fatal: s.fatalDisk, Room: s.SpaceForState})
+	s.store, err = checkpoint.Open(path, checkpoint.Config{FS: s.host.FS, Fatal: s.fatalDisk, FreeSpace: s.SpaceForState})
 	if errors.Is(err, checkpoint.ErrDamaged) {
 		return fmt.Errorf("%w: %w", errState, err)
 	}

@@ -60,7 +60,7 @@ func (b *Bucket) checkVersion(ctx context.Context) error {
 		if errors.Is(err, ErrNotFound) {
 			continue
 		}
-		if errors.Is(err, ErrRefused) {
+		if errors.Is(err, ErrRejected) {
 			return fmt.Errorf("%w (without the permission to list, S3 also rejects the read of a missing object)", err)
 		}
 		if err != nil {
@@ -105,7 +105,7 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, try at
 		switch {
 		case err == nil:
 			return nil
-		case definite, b.probing && errors.Is(err, ErrRefused):
+		case definite, b.probing && errors.Is(err, ErrRejected):
 			return fmt.Errorf("%s %s: %w", method, key, err)
 		case ctx.Err() == nil:
 			b.warnings.Do(func() {

@@ -84,11 +84,11 @@ func TestEachMissingPermissionStopsTheStart(t *testing.T) {
 					return healthy(method, key)
 				}
 				refused = true
-				return fault{refusal: ErrRefused}
+				return fault{refusal: ErrRejected}
 			})
 			_, err := Open(t.Context(), store, NewMetrics(nil), quiet)
 			if refused {
-				require.ErrorIs(t, err, ErrRefused, "request %d", left+1)
+				require.ErrorIs(t, err, ErrRejected, "request %d", left+1)
 				return
 			}
 			require.NoError(t, err)

@@ -19,7 +19,7 @@ const (
 
 // Config describes a future writer. All fields are required.
 type Config struct {
-	Holder Holder
+	ActiveNode ActiveNode
 	// Flush is the least time between two log objects, unless the second one is full.
 	Flush time.Duration
 	// Waiting is called after each poll while another process holds the log.
@@ -69,7 +69,7 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, error) {
 	began := time.Now()
 	h.Epoch++
-	h.Holder = cfg.Holder
+	h.ActiveNode = cfg.ActiveNode
 	h.Released = false
 	h.Time = time.Time{}
 	h, err := f.bucket.writeHead(ctx, h)

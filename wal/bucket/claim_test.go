@@ -54,14 +54,14 @@ func TestOnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 			holder.Close()
 		}()
 		require.NoError(t, standby.takeOver(t.Context()))
-		now, known := standby.follower.HolderTime()
+		now, known := standby.follower.ActiveNodeTime()
 		require.True(t, known)
 		require.WithinRange(t, now, holderNow().Add(-beatEvery), holderNow())
 
 		time.Sleep(time.Minute)
 		standby.Close()
 		time.Sleep(time.Hour)
-		_, known = newHolder(t, o).follower.HolderTime()
+		_, known = newHolder(t, o).follower.ActiveNodeTime()
 		require.False(t, known, "the head does not tell its age")
 	})
 }
@@ -116,7 +116,7 @@ func TestAnOutageOfTheBucketCausesNoTakeOver(t *testing.T) {
 		require.NoError(t, a.WaitDurable(index, nil))
 		time.Sleep(time.Minute)
 		require.NoError(t, a.Confirm(t.Context()))
-		require.Positive(t, a.Tenure())
+		require.Positive(t, a.LeaseRemaining())
 	})
 }
 
@@ -128,7 +128,7 @@ func TestASleeperIsFencedByNamesAloneAfterACollection(t *testing.T) {
 		began := time.Now()
 		b := newHolder(t, o)
 		require.Less(t, time.Since(began), 7*time.Second)
-		require.Negative(t, a.Tenure())
+		require.Negative(t, a.LeaseRemaining())
 		b.write(10)
 		require.NoError(t, b.collect(t.Context(), 13))
 		require.Len(t, o.keys(logPrefix), 2*window, "only the fences stay")

@@ -28,6 +28,6 @@ func (c *holderClock) observe(h Head) {
 
 // HolderTime continues the last holder's Config.Now without a wall clock. It lags by one PUT and the time between two
 // polls. known is false unless the follower has watched a live holder.
-func (f *Follower) HolderTime() (now time.Time, known bool) {
+func (f *Follower) ActiveNodeTime() (now time.Time, known bool) {
 	return f.clock.time.Add(time.Since(f.clock.read)), !f.clock.time.IsZero()
 }

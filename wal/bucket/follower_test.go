@@ -157,17 +157,17 @@ func TestAnInterruptedFollowerDoesNotTakeThatForTheEndOfTheLog(t *testing.T) {
 func TestAStandbyNamesTheHolderAndWaitsOutItsTenure(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a, b := newProcess(t, o), newProcess(t, o)
-		holder, err := a.follower.TakeOver(t.Context(), Config{Holder: Holder{Node: "a"}, Now: holderNow})
+		holder, err := a.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "a"}, Now: holderNow})
 		require.NoError(t, err)
 		time.AfterFunc(time.Minute, holder.Close)
 		var seen Head
-		w, err := b.follower.TakeOver(t.Context(), Config{Holder: Holder{Node: "b"}, Now: holderNow, Waiting: func(h Head) { seen = h }})
+		w, err := b.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "b"}, Now: holderNow, Waiting: func(h Head) { seen = h }})
 		require.NoError(t, err)
 		defer w.Close()
-		require.Negative(t, holder.Tenure())
-		require.Equal(t, []any{"a", uint64(1)}, []any{seen.Holder.Node, seen.Epoch})
-		require.Equal(t, []any{"b", uint64(2)}, []any{w.Claimed().Holder.Node, w.Claimed().Epoch})
-		require.InDelta(t, takeOverAfter, w.Tenure(), float64(time.Second))
+		require.Negative(t, holder.LeaseRemaining())
+		require.Equal(t, []any{"a", uint64(1)}, []any{seen.ActiveNode.Node, seen.Epoch})
+		require.Equal(t, []any{"b", uint64(2)}, []any{w.Claimed().ActiveNode.Node, w.Claimed().Epoch})
+		require.InDelta(t, takeOverAfter, w.LeaseRemaining(), float64(time.Second))
 	})
 }
 
@@ -211,8 +211,8 @@ func TestAHolderCountsItsTenureFromBeforeItSentTheHead(t *testing.T) {
 		a := newProcess(t, o)
 		a.store.set(only(methodPut, headKey, fault{delay: slow}))
 		require.NoError(t, a.takeOver(t.Context()))
-		require.LessOrEqual(t, a.Tenure(), takeOverAfter-slow)
+		require.LessOrEqual(t, a.LeaseRemaining(), takeOverAfter-slow)
 		require.NoError(t, a.changeHead(func(*Head) {}))
-		require.Equal(t, takeOverAfter-slow, a.Tenure())
+		require.Equal(t, takeOverAfter-slow, a.LeaseRemaining())
 	})
 }

@@ -42,7 +42,7 @@ func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, deco
 
 func TestFixturesDecodeAndEveryDamagedByteIsNoticed(t *testing.T) {
 	h := Head{
-		ClusterID: uuid.UUID{1}, ClusterName: "prod", Epoch: 2, Holder: Holder{"a", "a:7070"}, Released: true, Nonce: uuid.UUID{3},
+		ClusterID: uuid.UUID{1}, ClusterName: "prod", Epoch: 2, ActiveNode: ActiveNode{"a", "a:7070"}, Released: true, Nonce: uuid.UUID{3},
 		Catalog: "catalog/c", Collected: Mark{8, 4}, Durable: Mark{9, 6},
 	}
 	c := catalog{Snapshot: Snapshot{4, 2, 1}, State: []part{{"snapshot/s", 17, 0}}, Packs: []part{{"pack/p", 99, 4}}}

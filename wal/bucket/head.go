@@ -23,7 +23,7 @@ type Mark struct {
 }
 
 // Holder describes the process that writes the log, for people.
-type Holder struct {
+type ActiveNode struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
 }
@@ -33,8 +33,8 @@ type Head struct {
 	ClusterID   uuid.UUID `json:"cluster_id"`
 	ClusterName string    `json:"cluster_name"`
 	// Epoch rises with each claim.
-	Epoch  uint64 `json:"epoch"`
-	Holder Holder `json:"holder"`
+	Epoch      uint64     `json:"epoch"`
+	ActiveNode ActiveNode `json:"holder"`
 	// Released means that the holder has stopped, so a follower need not wait.
 	Released bool `json:"released,omitempty"`
 	// Nonce is new in each version, because an ETag is a hash of the content.

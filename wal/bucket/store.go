@@ -37,7 +37,7 @@ var (
 	ErrNotFound  = errors.New("no such object")
 	ErrCondition = errors.New("the object does not have the expected version")
 	// ErrRefused means that an operator must act: the bucket is missing, or the credentials are wrong.
-	ErrRefused = errors.New("the store rejected the request")
+	ErrRejected = errors.New("the store rejected the request")
 )
 
 // The errors of this package. It repeats all other failed requests.

@@ -15,7 +15,7 @@ func (w *Writer) Claimed() Head { return w.claimed }
 // A claim replaces one particular version of the head, which the follower has seen for takeOverAfter. That version
 // is no older than our last successful beat. The promise needs clocks that run at about the same rate, so only
 // leases may rely on it.
-func (w *Writer) Tenure() time.Duration { return takeOverAfter - w.sinceBeat() }
+func (w *Writer) LeaseRemaining() time.Duration { return takeOverAfter - w.sinceBeat() }
 
 func (w *Writer) sinceBeat() time.Duration {
 	w.mu.Lock()

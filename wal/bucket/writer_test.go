@@ -11,7 +11,7 @@ import (
 func TestALostAnswerOrAConflictDoesNotFenceTheWriter(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a := newHolder(t, o)
-		for _, f := range []fault{{answerLost: true}, {refusal: err409}, {refusal: ErrRefused}, {delay: 30 * time.Second}} {
+		for _, f := range []fault{{answerLost: true}, {refusal: err409}, {refusal: ErrRejected}, {delay: 30 * time.Second}} {
 			a.store.set(only(methodPut, "", f))
 			index := a.add(0)
 			time.Sleep(2 * beatEvery)

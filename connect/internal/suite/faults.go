@@ -27,7 +27,7 @@ func (s System) inject(c *Cluster, channel func(config Map) Map, flowing func())
 		cause func()
 	}{
 		{"the connector is killed", c.KillConnectors},
-		{"responses are lost", func() { s.LoseAnswer(); s.LoseAnswer() }},
+		{"responses are lost", func() { s.LoseResponse(); s.LoseResponse() }},
 		{"the owner is killed", func() { c.KillOwner(flowing) }},
 		{"the server restarts", func() { s.Stop(); s.Start() }},
 		{"the credentials are wrong", func() { s.useWrongCredentials(c, channel) }},

@@ -16,7 +16,7 @@ import (
 type Proxy struct {
 	Addr string
 	// Answered counts the bytes from the server.
-	Answered atomic.Int64
+	Responded atomic.Int64
 
 	t     testing.TB
 	next  atomic.Pointer[loss]
@@ -56,7 +56,7 @@ func (p *Proxy) Delay(roundTrip time.Duration) { p.delay.Store(int64(roundTrip))
 
 // LoseAnswer forwards the next request that contains marker, and cuts the connection when the server answers.
 // It returns after the cut.
-func (p *Proxy) LoseAnswer(marker string) {
+func (p *Proxy) LoseResponse(marker string) {
 	l := &loss{[]byte(marker), make(chan struct{})}
 	p.next.Store(l)
 	select {
@@ -89,7 +89,7 @@ func (p *Proxy) serve(client net.Conn, target string) {
 		})
 	})
 	forward(client, server, func(answer []byte) bool {
-		p.Answered.Add(int64(len(answer)))
+		p.Responded.Add(int64(len(answer)))
 		l := matched.Load()
 		if l == nil || !p.next.CompareAndSwap(l, nil) {
 			return true

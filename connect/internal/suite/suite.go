@@ -23,7 +23,7 @@ type System struct {
 	// Stop crashes the server. Start returns when it serves the same data at the same address again.
 	Stop, Start func()
 	// LoseAnswer returns after the server has acted on a request, and the answer was lost. See Proxy.
-	LoseAnswer func()
+	LoseResponse func()
 	// Channel replaces keys of the channel's spec.
 	Channel Map
 }
@@ -103,7 +103,7 @@ type Sink struct {
 	// IDs returns the id of each event at the destination, with repeats. It must not use the connector's code.
 	IDs func() []string
 	// Refused replaces keys of an Event, so that the destination cannot take it.
-	Refused Map
+	Rejected Map
 }
 
 // Run runs the suite.
@@ -130,7 +130,7 @@ func (s Sink) Run(t *testing.T) {
 	t.Log("fault: half of a batch is rejected")
 	var mixed []Map
 	for i := range refusals {
-		mixed = append(mixed, Event(-1-i).With(s.Refused), Event(written+i))
+		mixed = append(mixed, Event(-1-i).With(s.Rejected), Event(written+i))
 	}
 	require.NoError(t, c.Send(mixed))
 	ledger := c.WaitFor("all results", func(l Ledger) bool { return l.Accepted == written+2*refusals && l.Emitters[0].Pending == 0 })

@@ -63,9 +63,9 @@ func (c *Checker) Admit(q peer.Request) error {
 	return c.checkRequest(q.From, actor, channel, body)
 }
 
-// Holders implements cluster.Config.Holders. Events count for their channel too, so that neither a channel with many
+// QuotaOwners implements cluster.Config.QuotaOwners. Events count for their channel too, so that neither a channel with many
 // producers nor a producer with many channels takes all slots. An inbound webhook has only the channel.
-func (c *Checker) Holders(q peer.Request) (holders []string) {
+func (c *Checker) QuotaOwners(q peer.Request) (holders []string) {
 	if len(q.Grant) > 0 {
 		holders = append(make([]string, 0, 2), "caller "+c.auth.NameIn(q.Grant))
 	}

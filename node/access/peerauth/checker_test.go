@@ -163,8 +163,8 @@ func TestARequestCountsForItsCallerAndItsChannel(t *testing.T) {
 	grant, err := l.auth.Grant(l.auth.Recognize(l.requests["producer"]), access.Need{}, "orders")
 	require.NoError(t, err)
 	events := request(t, orders, nil, "/s")
-	require.Equal(t, []string{"caller producer", "channel 1"}, l.Holders(peer.Request{Method: cluster.MethodPropose, Grant: grant, Body: events}))
-	require.Equal(t, []string{"channel 1"}, l.Holders(peer.Request{Method: cluster.MethodPropose, Body: events}), "an inbound webhook")
-	require.Equal(t, []string{"caller producer"}, l.Holders(peer.Request{Method: "dlq.replay", Grant: grant}))
-	require.Empty(t, l.Holders(peer.Request{Method: cluster.MethodPropose, Body: command.Encode(command.Tick{})}))
+	require.Equal(t, []string{"caller producer", "channel 1"}, l.QuotaOwners(peer.Request{Method: cluster.MethodPropose, Grant: grant, Body: events}))
+	require.Equal(t, []string{"channel 1"}, l.QuotaOwners(peer.Request{Method: cluster.MethodPropose, Body: events}), "an inbound webhook")
+	require.Equal(t, []string{"caller producer"}, l.QuotaOwners(peer.Request{Method: "dlq.replay", Grant: grant}))
+	require.Empty(t, l.QuotaOwners(peer.Request{Method: cluster.MethodPropose, Body: command.Encode(command.Tick{})}))
 }

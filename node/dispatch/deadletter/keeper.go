@@ -92,7 +92,7 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	k.fill(ctx)
 	moved := k.countForeignOwnerships() && k.Volume.Len() != k.open()
 	now := time.Now()
-	allowed := k.Volume.Refusing() && now.After(k.hurryAt) || now.After(k.pruneAt)
+	allowed := k.Volume.Rejecting() && now.After(k.hurryAt) || now.After(k.pruneAt)
 	if moved || (allowed && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
 		pause := pruneDivisor * time.Since(now)

@@ -73,7 +73,7 @@ func (l Log) Confirm(ctx context.Context) error { return l.Writer.Confirm(ctx) }
 
 // CheckLease implements cluster.Boundary. An owner lease ends within the bucket lease, so a successor may deliver at once.
 func (l Log) CheckLease(length time.Duration) error {
-	if l.Writer.Tenure() < length {
+	if l.Writer.LeaseRemaining() < length {
 		return errAway
 	}
 	return l.CheckWrite()
@@ -83,7 +83,7 @@ var errAway = errors.New("writes to the bucket are failing or too slow")
 
 // CheckWrite implements cluster.Boundary. An idle active node notices an outage by its overdue beat.
 func (l Log) CheckWrite() error {
-	if l.Writer.Unsynced() > l.Flush+stalledAfter || l.Writer.Tenure() < stalledAfter {
+	if l.Writer.Unsynced() > l.Flush+stalledAfter || l.Writer.LeaseRemaining() < stalledAfter {
 		return errAway
 	}
 	return l.Writer.Err()

@@ -96,11 +96,11 @@ func TestAnActiveNodeGrantsNoLeaseThatOutlastsItsBucketLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &memStore{}
 		l := newActiveNode(t, store)
-		require.NoError(t, l.CheckLease(l.Writer.Tenure()))
-		require.ErrorIs(t, l.CheckLease(l.Writer.Tenure()+1), errAway)
+		require.NoError(t, l.CheckLease(l.Writer.LeaseRemaining()))
+		require.ErrorIs(t, l.CheckLease(l.Writer.LeaseRemaining()+1), errAway)
 
 		store.away.Store(true)
-		time.Sleep(l.Writer.Tenure() - stalledAfter)
+		time.Sleep(l.Writer.LeaseRemaining() - stalledAfter)
 		require.NoError(t, l.CheckWrite())
 		time.Sleep(time.Nanosecond)
 		require.ErrorIs(t, l.CheckWrite(), errAway, "an idle active node notices the outage")

@@ -91,7 +91,7 @@ func (s *Store) Put(ctx context.Context, key string, data []byte, ifVersion stri
 // versionOf refuses an answer without an ETag, which may come from a proxy and not from the store.
 func versionOf(etag *string) (string, error) {
 	if aws.ToString(etag) == "" {
-		return "", fmt.Errorf("%w: the response has no ETag", bucket.ErrRefused)
+		return "", fmt.Errorf("%w: the response has no ETag", bucket.ErrRejected)
 	}
 	return *etag, nil
 }
@@ -161,7 +161,7 @@ func classify(err error) error {
 		return bucket.ErrCondition
 	case http.StatusMovedPermanently, http.StatusNotModified, http.StatusBadRequest, http.StatusUnauthorized,
 		http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented:
-		return fmt.Errorf("%w: %w", bucket.ErrRefused, err)
+		return fmt.Errorf("%w: %w", bucket.ErrRejected, err)
 	}
 	return err
 }
