@@ -14,12 +14,12 @@ import (
 )
 
 // findCluster finds the cluster of an empty node. It joins the cluster of any peer, or bootstraps a new one.
-func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
+func (j *joiner) findCluster(ours *hello, responses []helloResponse) error {
 	if j.cfg.Single {
 		return j.replica.Bootstrap([]string{ours.Self.VoterID()})
 	}
 	var found uid.ID
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err != nil || a.ClusterID.IsZero() {
 			continue
 		}
@@ -33,7 +33,7 @@ func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 		j.logger.Info("joining a cluster", "cluster_id", found.String())
 		return j.replica.Identity.Update(func(id *replica.Identity) { id.ClusterID = found })
 	}
-	members, missing := bootstrapMembers(j.cfg.Seeds, ours, answers)
+	members, missing := bootstrapMembers(j.cfg.Seeds, ours, responses)
 	if missing != "" {
 		j.life.waitingFor(missing)
 		return nil
@@ -45,11 +45,11 @@ func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 	return j.replica.Bootstrap(members)
 }
 
-// bootstrapMembers returns the sorted voter ids of the seeds if all have answered and have the same seed list. Otherwise
+// bootstrapMembers returns the sorted voter ids of the seeds if all have responded and have the same seed list. Otherwise
 // it describes the obstacle.
-func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (members []string, missing string) {
-	byAddr := map[string]helloAnswer{}
-	for _, a := range answers {
+func bootstrapMembers(seeds []string, ours *hello, responses []helloResponse) (members []string, missing string) {
+	byAddr := map[string]helloResponse{}
+	for _, a := range responses {
 		byAddr[a.addr] = a
 	}
 	var absent []string

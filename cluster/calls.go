@@ -16,7 +16,7 @@ const (
 	MethodMember  = methodMember  // a membership change or a leadership transfer
 )
 
-// Call sends a request to another node, or to this one, and returns its answer. An error is a *CallError.
+// Call sends a request to another node, or to this one, and returns its response. An error is a *CallError.
 func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error) {
 	if nodeID != c.cfg.NodeID {
 		return c.net.client.Call(ctx, peer.LaneBulk, nodeID, method, body)
@@ -42,7 +42,7 @@ func (c *Cluster) Handle(method string, fn func(ctx context.Context, from string
 	c.net.server.Handle(method, peer.FewSlots, fn)
 }
 
-// HandleWaits is Handle for requests that mostly wait. They get more slots, but leave room for proposals on their lane.
+// HandleWaits is Handle for requests that mostly wait. They get more slots, but leave space for proposals on their lane.
 func (c *Cluster) HandleWaits(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error)) {
 	c.net.server.Handle(method, peer.ManySlots/2, fn)
 }
@@ -53,7 +53,7 @@ func (n *network) admit(ctx context.Context, method string, body []byte) error {
 	return peer.Admit(n.cfg.Admit, q, n.cfg.NodeID)
 }
 
-// admitPeer refuses a removed node, and asks Config.Admit about the requests of all others.
+// admitPeer rejects a removed node, and asks Config.Admit about the requests of all others.
 func (n *network) admitPeer(q peer.Request) error {
 	if q.Member = n.hasMember(q.From); !q.Member {
 		q.Leaving = q.Method == methodPropose && n.leaving(q.From)

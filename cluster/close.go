@@ -19,7 +19,7 @@ const (
 // Leave announces that this node is about to stop. It only silences the log lines about unreachable peers.
 func (c *Cluster) Leave() { c.raftLogger.Leaves.Store(true) }
 
-// Drain refuses new proposals and waits for the results of the accepted ones. A leader then tries to hand over, to
+// Drain rejects new proposals and waits for the results of the accepted ones. A leader then tries to hand over, to
 // spare the others an election. Drain fails only if ctx ends with proposals in flight. Call Close afterwards.
 func (c *Cluster) Drain(ctx context.Context) error {
 	c.stopping.Store(true)
@@ -75,7 +75,7 @@ func (c *Cluster) awaitIdle(ctx context.Context, t *leaderTerm) error {
 	}
 }
 
-// Close stops the node. It refuses new proposals, stops Raft, closes the ports, waits for all goroutines and
+// Close stops the node. It rejects new proposals, stops Raft, closes the ports, waits for all goroutines and
 // closes the files, in that order. The caller then closes the log and the state machine. A second call does
 // nothing.
 func (c *Cluster) Close() error {

@@ -70,7 +70,7 @@ type Cluster struct {
 	installs   atomic.Uint64  // snapshots received and installed
 }
 
-// Open checks the data directory, starts to answer peers, and returns. The node joins its cluster and starts
+// Open checks the data directory, starts to respond to peers, and returns. The node joins its cluster and starts
 // Raft in the background. The caller closes log and sm, after Close.
 func Open(cfg Config, log replica.Log, sm replica.StateMachine) (*Cluster, error) {
 	if err := cfg.Validate(); err != nil {
@@ -174,7 +174,7 @@ func (c *Cluster) listen() error {
 	if err := c.net.listen(); err != nil || c.net.gossipPort == nil {
 		return err
 	}
-	c.net.gossipPort.Handle(peer.KindHello, c.joiner.answerHello)
+	c.net.gossipPort.Handle(peer.KindHello, c.joiner.respondToHello)
 	c.net.gossipPort.Handle(peer.KindGossip, c.gossip.serve)
 	return nil
 }

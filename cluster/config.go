@@ -28,7 +28,7 @@ type Timers struct {
 // Config configures one node. A value after a semicolon is the default.
 type Config struct {
 	NodeID  string // 1 to 63 of [A-Za-z0-9._-]; fixed for the life of a data directory
-	Name    string // the cluster's name; nodes of other clusters are refused
+	Name    string // the cluster's name; nodes of other clusters are rejected
 	DataDir string
 
 	RaftAddr        string // listens here for Raft and peer requests; port 0 picks one
@@ -52,7 +52,7 @@ type Config struct {
 	TrailingLogs  uint64
 	LeaderWait    time.Duration // how long a proposal waits for a leader to appear; 3 s, never past its own deadline
 	LeaseTTL      time.Duration // owner lease; 2 s
-	// RepairPatience is how long a start with a damaged log waits for nodes that do not answer; 30 s.
+	// RepairPatience is how long a start with a damaged log waits for nodes that do not respond; 30 s.
 	RepairPatience time.Duration
 	// ScrubEvery is the interval for checking old segments and snapshots for damage; 24 h. Negative turns it off.
 	ScrubEvery time.Duration
@@ -66,7 +66,7 @@ type Config struct {
 	Network vnet.Network
 
 	AppendEntry func(dst []byte, stamp int64, commands [][]byte) []byte
-	// Check refuses a command that this binary could not apply, because committing it would stop every node. The
+	// Check rejects a command that this binary could not apply, because committing it would stop every node. The
 	// leader calls it for each command, so it must be cheap. nil accepts all.
 	Check        func(command []byte) error
 	FeatureLevel func() uint64                                // the level that a new member must support; nil for any
@@ -76,10 +76,10 @@ type Config struct {
 	// Audit records an action that this node took by itself. It may be nil, and must not block.
 	Audit func(action, detail string)
 
-	// Admit may refuse any request that this node is about to carry out; nil admits all. It must not block.
+	// Admit may reject any request that this node is about to carry out; nil admits all. It must not block.
 	Admit func(peer.Request) error
 
-	// Holders names the caller and the channel against whose shares a request counts, and none for a node's own request.
+	// QuotaOwners names the caller and the channel against whose quotas a request counts, and none for a node's own request.
 	// It runs before Admit, and must not block. nil names none.
 	QuotaOwners func(peer.Request) []string
 
@@ -88,7 +88,7 @@ type Config struct {
 	// OwnersWithWork, if set, names the nodes that should learn at once that the last applied entry is committed.
 	OwnersWithWork func() []string
 
-	// SnapshotRoom returns the bytes of disk available for a snapshot. nil means no limit.
+	// SnapshotSpace returns the bytes of disk available for a snapshot. nil means no limit.
 	SnapshotSpace func() int64
 
 	Lock       *datadir.DirLock // set if the caller has locked DataDir; the caller also unlocks it

@@ -4,7 +4,7 @@
 // It guarantees:
 //   - A proposal is committed, certainly not committed, or unknown (outcome.go). Every wait is bounded.
 //   - Nodes that lost their disks never form a second cluster. An empty node does not bootstrap while any seed
-//     is silent or has state, and peers refuse a wiped or restored directory (join.go, bootstrap.go).
+//     is silent or has state, and peers reject a wiped or restored directory (join.go, bootstrap.go).
 //   - A node that may have lost acknowledged entries does not vote until it has caught up (vote.go).
 //   - A joining node receives the state, and then every entry that is still needed (I3, package snapshot).
 //   - An emitter moves only after its owner has handed it over or the owner's lease has expired (owners.go).

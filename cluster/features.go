@@ -6,7 +6,7 @@ import (
 	"penstock/cluster/replica"
 )
 
-// checkFeatureLevel refuses a new member that could not apply this cluster's log.
+// checkFeatureLevel rejects a new member that could not apply this cluster's log.
 func (c *Config) checkFeatureLevel(p replica.Peer) error {
 	if c.FeatureLevel == nil {
 		return nil

@@ -30,8 +30,8 @@ func (s *gossiper) serve(conn net.Conn, _ peer.Header) {
 	}
 }
 
-// round starts gossip once the node has a cluster. It then joins the peers that answered but are not in gossip.
-func (s *gossiper) round(answers []helloAnswer) {
+// round starts gossip once the node has a cluster. It then joins the peers that responded but are not in gossip.
+func (s *gossiper) round(responses []helloResponse) {
 	if s.net.gossipPort == nil || !s.net.keys.Sealed() || s.replica.ClusterID().IsZero() {
 		return
 	}
@@ -44,7 +44,7 @@ func (s *gossiper) round(answers []helloAnswer) {
 		}
 	}
 	var addrs []string
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err != nil || a.Self.ID == s.cfg.NodeID || a.ClusterID.IsZero() {
 			continue
 		}
@@ -153,12 +153,12 @@ func (s *gossiper) hints() []string {
 
 var errPast = errors.New("an earlier start of a node")
 
-// allow refuses gossip that contradicts first-hand knowledge. memberlist calls it under its lock.
+// allow rejects gossip that contradicts first-hand knowledge. memberlist calls it under its lock.
 func (s *gossiper) allow(m gossip.Meta) error {
 	known, ok := s.replica.Peers.Get(m.ID)
 	switch {
 	case m.Cluster != s.replica.ClusterID():
-		return s.net.refuse("foreign", m.ID, fmt.Sprintf("node %s gossips for cluster %s", m.ID, uid.ID(m.Cluster)))
+		return s.net.reject("foreign", m.ID, fmt.Sprintf("node %s gossips for cluster %s", m.ID, uid.ID(m.Cluster)))
 	case s.net.isRemoved(m.ID):
 		return errRemovedPeer(m.ID)
 	case s.replica.Certified: // a name may move to another directory, so only the incarnation counts
@@ -166,11 +166,11 @@ func (s *gossiper) allow(m gossip.Meta) error {
 			return errPast
 		}
 	case m.ID == s.cfg.NodeID && m.Directory != s.replica.Identity.Get().Directory.Shown():
-		return s.net.refuse("conflict", m.ID, "another node gossips with this node's id and a different data directory; its Raft address is "+m.Raft)
+		return s.net.reject("conflict", m.ID, "another node gossips with this node's id and a different data directory; its Raft address is "+m.Raft)
 	case m.ID == s.cfg.NodeID:
 		return errPast
 	case ok && known.Member && !known.Directory.IsZero() && known.Directory.Shown() != m.Directory:
-		return s.net.refuse("conflict", m.ID, fmt.Sprintf("a node gossips with the id %s and an unknown data directory; its Raft address is %s", m.ID, m.Raft))
+		return s.net.reject("conflict", m.ID, fmt.Sprintf("a node gossips with the id %s and an unknown data directory; its Raft address is %s", m.ID, m.Raft))
 	case ok && known.Directory.Shown() == m.Directory && known.Incarnation > m.Incarnation:
 		return errPast
 	}

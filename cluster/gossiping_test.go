@@ -28,8 +28,8 @@ func (n *testNode) health(of string) Health {
 	return ""
 }
 
-func (n *testNode) refused(reason string) int {
-	return int(testutil.ToFloat64(n.c.metrics.refused.WithLabelValues(reason)))
+func (n *testNode) rejected(reason string) int {
+	return int(testutil.ToFloat64(n.c.metrics.rejected.WithLabelValues(reason)))
 }
 
 func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
@@ -95,7 +95,7 @@ func TestNodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
 		twin.requireFatal(15*time.Second, datadir.ExitForeign)
 		require.ErrorContains(t, twin.c.life.failure(), "under a new id")
 		eventually(t, 10*time.Second, func() bool {
-			return slices.ContainsFunc(nodes, func(n *testNode) bool { return n.refused("conflict") > 0 })
+			return slices.ContainsFunc(nodes, func(n *testNode) bool { return n.rejected("conflict") > 0 })
 		}, "the conflict is counted")
 		commit(t, "undisturbed", nodes...)
 		awaitSame(t, nodes...)
@@ -205,13 +205,13 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 		startAll(nodes)
 		leader := awaitLeader(t, nodes...)
 
-		stranger := newTestNode(t, "n4") // with no key it learns nothing
-		stranger.cfg.Seeds = []string{leader.cfg.GossipAddr}
-		stranger.start()
-		eventually(t, 10*time.Second, func() bool { return strings.Contains(stranger.c.Status().Waiting, "gossip key") }, "it is told why: %s", stranger.c.Status().Waiting)
-		eventually(t, 10*time.Second, func() bool { return leader.refused("key") > 0 }, "counted")
-		require.Empty(t, stranger.c.Status().ClusterID)
-		stranger.stop()
+		outsider := newTestNode(t, "n4") // with no key it learns nothing
+		outsider.cfg.Seeds = []string{leader.cfg.GossipAddr}
+		outsider.start()
+		eventually(t, 10*time.Second, func() bool { return strings.Contains(outsider.c.Status().Waiting, "gossip key") }, "it is told why: %s", outsider.c.Status().Waiting)
+		eventually(t, 10*time.Second, func() bool { return leader.rejected("key") > 0 }, "counted")
+		require.Empty(t, outsider.c.Status().ClusterID)
+		outsider.stop()
 
 		for _, step := range [][][]byte{{first, second}, {second, first}, {second}} {
 			for _, n := range nodes {
@@ -220,8 +220,8 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 		}
 		require.Error(t, leader.c.SetGossipKeys(nil), "sealing does not end while the node runs")
 		require.Error(t, leader.c.SetGossipKeys([][]byte{{1}}))
-		stranger.cfg.GossipKeys = [][]byte{second}
-		joinNode(t, stranger, leader)
+		outsider.cfg.GossipKeys = [][]byte{second}
+		joinNode(t, outsider, leader)
 		eventually(t, 20*time.Second, func() bool { return leader.health("n4") == HealthAlive }, "gossip goes on under the new key")
 	})
 }
@@ -229,10 +229,10 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 func TestRemovalNeedsAMajorityOfTheNewestMembers(t *testing.T) {
 	t.Parallel()
 	ours := &hello{Self: replica.Peer{ID: "n3"}, Members: []string{"n1", "n2", "n3"}, ConfigIndex: 5}
-	says := func(id string, index uint64, members ...string) helloAnswer {
-		return helloAnswer{hello: &hello{Self: replica.Peer{ID: id}, Members: members, Voters: members, ConfigIndex: index}}
+	says := func(id string, index uint64, members ...string) helloResponse {
+		return helloResponse{hello: &hello{Self: replica.Peer{ID: id}, Members: members, Voters: members, ConfigIndex: index}}
 	}
-	removed := func(answers ...helloAnswer) bool { _, ok := removedAt(ours, answers); return ok }
+	removed := func(responses ...helloResponse) bool { _, ok := removedAt(ours, responses); return ok }
 	require.False(t, removed())
 	require.False(t, removed(says("n1", 9, "n1", "n2")), "one of two")
 	require.False(t, removed(says("n1", 9, "n1", "n2"), says("n1", 9, "n1", "n2")), "the same one, asked at two addresses")

@@ -206,7 +206,7 @@ func (g *groupCommit) submit(batch []*proposal) {
 		g.pace.Began()
 	}
 	size, future := len(entry), g.apply(entry, applyEnqueue)
-	// A future may never be answered (hashicorp/raft#498). Only this goroutine waits for it; callers have their own deadlines.
+	// A future may never complete (hashicorp/raft#498). Only this goroutine waits for it; callers have their own deadlines.
 	g.wg.Go(func() {
 		committed := g.finish(batch, future)
 		if g.pace != nil {
@@ -216,7 +216,7 @@ func (g *groupCommit) submit(batch []*proposal) {
 		g.mu.atWork--
 		waiting := len(g.mu.queue) > 0
 		g.mu.Unlock()
-		if waiting { // a needless wake-up would run ahead of the callers that were just answered
+		if waiting { // a needless wake-up would run ahead of the callers that just got their results
 			g.wake()
 		}
 	})
@@ -249,7 +249,7 @@ func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 	return perr == nil
 }
 
-// close refuses queued and future proposals.
+// close rejects queued and future proposals.
 func (g *groupCommit) close(why *ProposeError) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -25,7 +25,7 @@ func TestNodeNeverRevealsAnotherNodesDirectoryID(t *testing.T) {
 		require.NoError(t, a.err)
 		require.NotNil(t, a.You)
 		require.Empty(t, a.Unlike)
-		reports, err := json.Marshal(reportAnswer{Reports: leader.c.view.reports.all(time.Now())})
+		reports, err := json.Marshal(reportResponse{Reports: leader.c.view.reports.all(time.Now())})
 		require.NoError(t, err)
 		said, err := json.Marshal(a.hello)
 		require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestPeersMemoryCannotStopARunningNode(t *testing.T) {
 		later := victim.c.net.self()
 		later.Incarnation += 5
 		require.NoError(t, leader.c.replica.Peers.UpdateFirstHand(later))
-		eventually(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.refused("conflict") > 0 }, "it was told")
+		eventually(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.rejected("conflict") > 0 }, "it was told")
 		require.NoError(t, victim.c.life.failure())
 		victim.propose(t, "goes on")
 		awaitSame(t, nodes...)

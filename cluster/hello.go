@@ -132,8 +132,8 @@ func (j *joiner) ourHello() *hello {
 	return h
 }
 
-// answerHello serves one hello. A sender with a false identity gets the reason, and is not remembered.
-func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
+// respondToHello serves one hello. A sender with a false identity gets the reason, and is not remembered.
+func (j *joiner) respondToHello(conn net.Conn, h peer.Header) {
 	conn.SetDeadline(time.Now().Add(helloTimeout))
 	asked, err := readHello(conn, j.net.keys)
 	if err != nil {
@@ -155,7 +155,7 @@ func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 		return
 	}
 	if asked.Self.ID == j.cfg.NodeID && asked.Boot != j.boot {
-		j.net.refuse("conflict", asked.Self.ID, "another process uses the id of this node: hello from "+conn.RemoteAddr().String())
+		j.net.reject("conflict", asked.Self.ID, "another process uses the id of this node: hello from "+conn.RemoteAddr().String())
 		return
 	}
 	if asked.ClusterName == j.cfg.Name && (asked.ClusterID.IsZero() || ours.ClusterID.IsZero() || asked.ClusterID == ours.ClusterID) {
@@ -166,7 +166,7 @@ func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 // learnFrom records the content of a hello. It fails if the sender's identity is false.
 func (j *joiner) learnFrom(h *hello) error {
 	if err := j.replica.Peers.UpdateFirstHand(h.Self); err != nil {
-		return j.net.refuse("conflict", h.Self.ID, "a node's identity does not match its record: "+err.Error())
+		return j.net.reject("conflict", h.Self.ID, "a node's identity does not match its record: "+err.Error())
 	}
 	if j.net.isRemoved(h.Self.ID) {
 		return nil
@@ -177,18 +177,18 @@ func (j *joiner) learnFrom(h *hello) error {
 	return nil
 }
 
-// helloAnswer is the result of a hello to one address.
-type helloAnswer struct {
+// helloResponse is the result of a hello to one address.
+type helloResponse struct {
 	addr   string
 	remote string // the IP address and port behind it
 	*hello
 	err  error
-	mute bool // the address accepted the connection but did not answer in time
+	mute bool // the address accepted the connection but did not respond in time
 }
 
 // askAll says hello to all seeds, known peers and gossip hints. Before it claims its incarnation, a node also asks
 // the address that peers remember for it, because it may be a copy of a node that still runs there.
-func (j *joiner) askAll(ctx context.Context) []helloAnswer {
+func (j *joiner) askAll(ctx context.Context) []helloResponse {
 	addrs := slices.Clone(j.cfg.Seeds)
 	for _, p := range j.replica.Peers.All() {
 		if p.Gossip != "" {
@@ -199,14 +199,14 @@ func (j *joiner) askAll(ctx context.Context) []helloAnswer {
 		}
 	}
 	addrs = append(addrs, j.gossip.hints()...)
-	answers := j.askEach(ctx, addrs)
-	previous := slices.DeleteFunc(j.previousAddresses(answers), func(addr string) bool { return slices.Contains(addrs, addr) })
-	return append(answers, j.askEach(ctx, previous)...)
+	responses := j.askEach(ctx, addrs)
+	previous := slices.DeleteFunc(j.previousAddresses(responses), func(addr string) bool { return slices.Contains(addrs, addr) })
+	return append(responses, j.askEach(ctx, previous)...)
 }
 
 // previousAddresses returns the addresses at which another process may still run under this starting node's name.
-func (j *joiner) previousAddresses(answers []helloAnswer) (addrs []string) {
-	for _, a := range answers {
+func (j *joiner) previousAddresses(responses []helloResponse) (addrs []string) {
+	for _, a := range responses {
 		if a.err != nil || j.life.phase().started() {
 			continue
 		}
@@ -220,21 +220,21 @@ func (j *joiner) previousAddresses(answers []helloAnswer) (addrs []string) {
 	return addrs
 }
 
-// askEach asks all addresses at once and gives the answers in their order.
-func (j *joiner) askEach(ctx context.Context, addrs []string) []helloAnswer {
+// askEach asks all addresses at once and gives the responses in their order.
+func (j *joiner) askEach(ctx context.Context, addrs []string) []helloResponse {
 	addrs = slices.Compact(slices.Sorted(slices.Values(addrs)))
-	answers := make([]helloAnswer, len(addrs))
+	responses := make([]helloResponse, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		wg.Go(func() {
-			answers[i] = j.ask(ctx, addr)
+			responses[i] = j.ask(ctx, addr)
 		})
 	}
 	wg.Wait()
-	return answers
+	return responses
 }
 
-func (j *joiner) ask(ctx context.Context, addr string) (a helloAnswer) {
+func (j *joiner) ask(ctx context.Context, addr string) (a helloResponse) {
 	a.addr = addr
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()

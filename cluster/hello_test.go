@@ -13,12 +13,12 @@ import (
 )
 
 // says returns the answer of a voter id that knows the given voters as of index.
-func says(voter string, index uint64, voters ...string) helloAnswer {
+func says(voter string, index uint64, voters ...string) helloResponse {
 	self := replica.Peer{ID: peer.NameOf(voter), Voter: voter}
-	return helloAnswer{addr: voter, hello: &hello{Self: self, ClusterID: uid.ID{1}, ConfigIndex: index, Voters: voters, Members: voters}}
+	return helloResponse{addr: voter, hello: &hello{Self: self, ClusterID: uid.ID{1}, ConfigIndex: index, Voters: voters, Members: voters}}
 }
 
-func (a helloAnswer) refused() helloAnswer {
+func (a helloResponse) rejected() helloResponse {
 	a.err = errPast
 	return a
 }
@@ -27,19 +27,19 @@ func TestRaftStartsOnlyWhenAMajorityOfTheNewestVotersHasAnswered(t *testing.T) {
 	four := []string{"n1", "n2", "n3", "n4"}
 	ours, n2, n3 := says("n1", 5, four...).hello, says("n2", 5, four...), says("n3", 5, four...)
 	for name, c := range map[string]struct {
-		answers []helloAnswer
-		starts  bool
+		responses []helloResponse
+		starts    bool
 	}{
-		"three of four":         {[]helloAnswer{n2, n3}, true},
-		"half":                  {[]helloAnswer{n2}, false},
-		"one at two addresses":  {[]helloAnswer{n2, n2}, false},
-		"a rejected response":   {[]helloAnswer{n2, n3.refused()}, false},
-		"a node without a vote": {[]helloAnswer{n2, says("n5", 5, four...)}, false},
-		"a new disk":            {[]helloAnswer{n2, says("n3@new", 5, four...)}, false},
-		"older, fewer voters":   {[]helloAnswer{says("n2", 4, "n1", "n2")}, false},
-		"newer, more voters":    {[]helloAnswer{says("n2", 7, "n1", "n2", "n3", "n4", "n5", "n6"), says("n3", 6, four...)}, false},
+		"three of four":         {[]helloResponse{n2, n3}, true},
+		"half":                  {[]helloResponse{n2}, false},
+		"one at two addresses":  {[]helloResponse{n2, n2}, false},
+		"a rejected response":   {[]helloResponse{n2, n3.rejected()}, false},
+		"a node without a vote": {[]helloResponse{n2, says("n5", 5, four...)}, false},
+		"a new disk":            {[]helloResponse{n2, says("n3@new", 5, four...)}, false},
+		"older, fewer voters":   {[]helloResponse{says("n2", 4, "n1", "n2")}, false},
+		"newer, more voters":    {[]helloResponse{says("n2", 7, "n1", "n2", "n3", "n4", "n5", "n6"), says("n3", 6, four...)}, false},
 	} {
-		require.Equal(t, c.starts, quorumMissing(ours, c.answers) == "", name)
+		require.Equal(t, c.starts, quorumMissing(ours, c.responses) == "", name)
 	}
 }
 
@@ -49,19 +49,19 @@ func TestANodeBelievesItsRemovalOnlyFromAMajorityThatHasCommittedIt(t *testing.T
 	demoted := says("n4", 6, rest...)
 	demoted.Members = append([]string{"n1"}, rest...)
 	for name, c := range map[string]struct {
-		answers []helloAnswer
-		removed bool
+		responses []helloResponse
+		removed   bool
 	}{
-		"three of four":        {[]helloAnswer{n2, n3, n4}, true},
-		"one at two addresses": {[]helloAnswer{n2, n3, n3}, false},
-		"a rejected response":  {[]helloAnswer{n2, n3, n4.refused()}, false},
-		"one is behind":        {[]helloAnswer{n2, n3, says("n4", 5, rest...)}, false},
-		"a new disk":           {[]helloAnswer{n2, n3, says("n4@new", 6, rest...)}, false},
-		"before its join":      {[]helloAnswer{says("n2", 4, "n2")}, false},
-		"only demoted":         {[]helloAnswer{demoted, n2, n3}, false},
-		"added again":          {[]helloAnswer{n2, n3, n4, says("n5", 7, "n1", "n5")}, false},
+		"three of four":        {[]helloResponse{n2, n3, n4}, true},
+		"one at two addresses": {[]helloResponse{n2, n3, n3}, false},
+		"a rejected response":  {[]helloResponse{n2, n3, n4.rejected()}, false},
+		"one is behind":        {[]helloResponse{n2, n3, says("n4", 5, rest...)}, false},
+		"a new disk":           {[]helloResponse{n2, n3, says("n4@new", 6, rest...)}, false},
+		"before its join":      {[]helloResponse{says("n2", 4, "n2")}, false},
+		"only demoted":         {[]helloResponse{demoted, n2, n3}, false},
+		"added again":          {[]helloResponse{n2, n3, n4, says("n5", 7, "n1", "n5")}, false},
 	} {
-		_, removed := removedAt(ours, c.answers)
+		_, removed := removedAt(ours, c.responses)
 		require.Equal(t, c.removed, removed, name)
 	}
 }
@@ -98,14 +98,14 @@ func TestALeaderNeverTakesTheReportOfANewDiskForThatOfTheOldOne(t *testing.T) {
 
 func TestARemovedNodeCannotTalkItsWayBackIn(t *testing.T) {
 	for name, c := range map[string]struct {
-		heard   []helloAnswer
+		heard   []helloResponse
 		removed bool
 	}{
-		"by its own word":              {[]helloAnswer{says("n4", 9, "n4")}, true},
-		"by another removed node's":    {[]helloAnswer{says("n5", 9, "n4")}, true},
-		"by members that are no newer": {[]helloAnswer{says("n2", 5, "n4")}, true},
-		"by a minority":                {[]helloAnswer{says("n2", 6, "n4"), says("n3", 7), says("n6", 7)}, true},
-		"by a member that is ahead":    {[]helloAnswer{says("n2", 6, "n4")}, false},
+		"by its own word":              {[]helloResponse{says("n4", 9, "n4")}, true},
+		"by another removed node's":    {[]helloResponse{says("n5", 9, "n4")}, true},
+		"by members that are no newer": {[]helloResponse{says("n2", 5, "n4")}, true},
+		"by a minority":                {[]helloResponse{says("n2", 6, "n4"), says("n3", 7), says("n6", 7)}, true},
+		"by a member that is ahead":    {[]helloResponse{says("n2", 6, "n4")}, false},
 	} {
 		r := newStoreBench(t, t.TempDir()).replica(t)
 		require.NoError(t, r.Peers.Configure(raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}, 5))

@@ -80,7 +80,7 @@ type transportNode struct {
 	in *raftInstance
 }
 
-// Term is 0 while the instance starts. The sender repeats a request that is refused for that reason.
+// Term is 0 while the instance starts. The sender retries a request that is rejected for that reason.
 func (n transportNode) Term() uint64 {
 	if r := n.in.running.Load(); r != nil {
 		return r.CurrentTerm()
@@ -197,7 +197,7 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		// Let the answer to the installation go out. It can even arrive before startRaft has stored the instance.
+		// Let the response to the installation go out. It can even arrive before startRaft has stored the instance.
 		for loop.Sleep(ctx, rebuildGrace) && c.view.instance() == nil {
 		}
 		if ctx.Err() != nil {
@@ -212,7 +212,8 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 	}
 }
 
-// await waits for a future no longer than ctx. Some futures of Raft are never answered when it shuts down; such a one costs a goroutine.
+// await waits for a future no longer than ctx. Some futures of Raft never complete when it shuts down; such a one costs a
+// goroutine.
 func await(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()

@@ -20,7 +20,7 @@ const (
 	joinPause  = 250 * time.Millisecond // between rounds before Raft runs
 	helloPause = 5 * time.Second        // between rounds after that, with a leader
 	alonePause = time.Second            // and without one
-	// busyPatience limits the wait for an answer from this node's previous address, which may have a new user.
+	// busyPatience limits the wait for a response from this node's previous address, which may have a new user.
 	busyPatience = 10 * time.Second
 )
 
@@ -48,7 +48,7 @@ type joiner struct {
 //	             │ all empty, same seeds, we are the smallest          │
 //	             └──> write a new cluster id and the first entry ──────┤
 //	state: ────────────────────────────────────────────────────────────┴─> a majority of the voters, itself included,
-//	                                                                       has answered and none knows us better ──> Raft
+//	                                                                       has responded and none knows us better ──> Raft
 //
 // An empty node bootstraps only if all seeds agree. So a wiped majority waits for the remaining nodes.
 func (j *joiner) run(ctx context.Context) {
@@ -73,65 +73,65 @@ func (j *joiner) run(ctx context.Context) {
 }
 
 func (j *joiner) round(ctx context.Context) error {
-	answers := j.askAll(ctx)
+	responses := j.askAll(ctx)
 	if ctx.Err() != nil {
 		return nil
 	}
 	ours := j.ourHello()
-	j.distrustRemoved(ours, answers)
-	answers, err := j.filterAnswers(ours, answers)
+	j.distrustRemoved(ours, responses)
+	responses, err := j.filterResponses(ours, responses)
 	if err != nil {
 		return err
 	}
-	if busy := j.silentAddress(answers); busy != "" && time.Since(j.opened) < busyPatience {
+	if busy := j.silentAddress(responses); busy != "" && time.Since(j.opened) < busyPatience {
 		j.life.waitingFor("a response from " + busy + ", this node's previous address")
 		return nil
 	}
-	if !j.claimed && ours.HasState && len(peersWithState(ours, answers)) == 0 && quorumMissing(ours, answers) != "" {
+	if !j.claimed && ours.HasState && len(peersWithState(ours, responses)) == 0 && quorumMissing(ours, responses) != "" {
 		// No peer has compared the incarnation yet. By raising it, an old copy would pass for a later start.
-		j.noteStanding(ours, answers)
-		return j.startUp(ctx, ours, answers)
+		j.noteStanding(ours, responses)
+		return j.startUp(ctx, ours, responses)
 	}
-	renewed, err := j.renewIfLost(ours, answers)
+	renewed, err := j.renewIfLost(ours, responses)
 	if err == nil && !renewed {
-		err = j.claimIncarnation(answers)
+		err = j.claimIncarnation(responses)
 	}
 	if vfs.IsNoSpace(err) { // there may be space in a moment
 		j.life.waitingFor(err.Error())
 		return nil
-	} else if err != nil || renewed { // the answers were about the old voter id
+	} else if err != nil || renewed { // the responses were about the old voter id
 		return err
 	}
-	if index, ok := removedAt(ours, answers); ok {
+	if index, ok := removedAt(ours, responses); ok {
 		j.removal.Do(func() { j.removed(index) })
 		return nil
 	}
-	j.noteStanding(ours, answers)
-	j.gossip.round(answers)
+	j.noteStanding(ours, responses)
+	j.gossip.round(responses)
 	if j.life.phase().started() {
 		return nil
 	}
-	return j.startUp(ctx, ours, answers)
+	return j.startUp(ctx, ours, responses)
 }
 
-// startUp takes the next steps towards phaseRunning, as far as the answers allow.
-func (j *joiner) startUp(ctx context.Context, ours *hello, answers []helloAnswer) error {
+// startUp takes the next steps towards phaseRunning, as far as the responses allow.
+func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResponse) error {
 	if err := j.compareEnd(); err != nil {
 		return err
 	}
 	if ours.ClusterID.IsZero() {
-		if err := j.findCluster(ours, answers); err != nil {
+		if err := j.findCluster(ours, responses); err != nil {
 			return err
 		}
 		if ours = j.ourHello(); ours.ClusterID.IsZero() {
 			return nil
 		}
 	}
-	if missing := quorumMissing(ours, answers); missing != "" {
+	if missing := quorumMissing(ours, responses); missing != "" {
 		j.life.waitingFor(missing)
 		return nil
 	}
-	if displaced(ours, answers) && !ours.Self.NewVoter {
+	if displaced(ours, responses) && !ours.Self.NewVoter {
 		j.life.waitingFor("a majority to confirm that this node's voter id was replaced")
 		return nil
 	}
@@ -140,12 +140,12 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, answers []helloAnswer
 		return err
 	}
 	if j.life.phase() == phaseRepairing {
-		if err := j.repairLog(ctx, peersWithState(ours, answers)); err != nil {
+		if err := j.repairLog(ctx, peersWithState(ours, responses)); err != nil {
 			return err
 		}
 	}
 	if j.life.phase() == phaseFetching {
-		need, err := j.repair.FetchSnapshot(ctx, peersWithState(ours, answers))
+		need, err := j.repair.FetchSnapshot(ctx, peersWithState(ours, responses))
 		if err != nil {
 			j.life.waitingFor(err.Error())
 			return nil
@@ -190,9 +190,9 @@ func (j *joiner) compareEnd() error {
 	return j.replica.CompareEnd(j.remembered)
 }
 
-// peersWithState returns the sorted ids of the peers that answered and belong to the cluster.
-func peersWithState(ours *hello, answers []helloAnswer) (ids []string) {
-	for _, a := range answers {
+// peersWithState returns the sorted ids of the peers that responded and belong to the cluster.
+func peersWithState(ours *hello, responses []helloResponse) (ids []string) {
+	for _, a := range responses {
 		if a.err == nil && a.Self.ID != ours.Self.ID && !a.ClusterID.IsZero() {
 			ids = append(ids, a.Self.ID)
 		}
@@ -201,12 +201,12 @@ func peersWithState(ours *hello, answers []helloAnswer) (ids []string) {
 	return slices.Compact(ids)
 }
 
-// filterAnswers marks answers from other clusters as failed, and learns from the rest. It returns an error if they
+// filterResponses marks responses from other clusters as failed, and learns from the rest. It returns an error if they
 // show that this node must not start.
-func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswer, error) {
-	var refused error // returned last, because a running process with our id is the more useful error
-	for i := range answers {
-		a := &answers[i]
+func (j *joiner) filterResponses(ours *hello, responses []helloResponse) ([]helloResponse, error) {
+	var rejected error // returned last, because a running process with our id is the more useful error
+	for i := range responses {
+		a := &responses[i]
 		if a.err != nil {
 			continue
 		}
@@ -217,7 +217,7 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 			return nil, datadir.Foreign("this directory belongs to cluster %s, which was recovered as %s (node %s); bring the node back under a new id; %s",
 				ours.ClusterID, a.ClusterID, a.Self.ID, datadir.KeepName)
 		case !a.ClusterID.IsZero() && !ours.ClusterID.IsZero() && a.ClusterID != ours.ClusterID:
-			j.net.refuse("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster named %q", a.Self.ID, a.addr, a.ClusterName))
+			j.net.reject("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster named %q", a.Self.ID, a.addr, a.ClusterName))
 			a.err = fmt.Errorf("belongs to another cluster, %s, named %q", a.ClusterID, a.ClusterName)
 		case a.Self.ID == ours.Self.ID && a.Boot != j.boot:
 			a.err = j.sameID(ours, a)
@@ -229,11 +229,11 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 			case a.Unlike == "":
 				j.remembered.Add(a.Self.ID, a.You.LogEnd())
 			case j.life.phase().started(): // it was compared when it started, and has not changed its disk since
-				j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", a.Self.ID, a.Unlike))
+				j.net.reject("conflict", a.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", a.Self.ID, a.Unlike))
 			case j.mayRenew() && a.You.VoterID() == ours.Self.VoterID():
 				j.outdated = fmt.Sprintf("node %s says: %s", a.Self.ID, a.Unlike)
 			default:
-				refused = fmt.Errorf("rejected by node %s: %w; bring the node back under a new id; %s",
+				rejected = fmt.Errorf("rejected by node %s: %w; bring the node back under a new id; %s",
 					a.Self.ID, datadir.Wiped("%s", a.Unlike), datadir.KeepName)
 				continue
 			}
@@ -242,28 +242,28 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 			a.err = j.learnFrom(a.hello)
 		}
 	}
-	return answers, refused
+	return responses, rejected
 }
 
 // claimIncarnation raises the incarnation once, after a round of hellos found no other process with this id and no
-// later start. If a copy of a running node's directory raised it earlier, peers would refuse the original.
-func (j *joiner) claimIncarnation(answers []helloAnswer) error {
+// later start. If a copy of a running node's directory raised it earlier, peers would reject the original.
+func (j *joiner) claimIncarnation(responses []helloResponse) error {
 	if j.claimed {
-		return j.claimName(answers)
+		return j.claimName(responses)
 	}
 	if err := j.replica.Identity.Update(func(id *replica.Identity) { id.Incarnation++ }); err != nil {
 		return err
 	}
 	j.claimed = true
 	loop.Poke(j.gossip.news) // announce it at once
-	return j.claimName(answers)
+	return j.claimName(responses)
 }
 
-// silentAddress returns this node's previous address if a process listens there without answering. That process
+// silentAddress returns this node's previous address if a process listens there without responding. That process
 // may be the busy original of a copied directory.
-func (j *joiner) silentAddress(answers []helloAnswer) string {
-	for _, addr := range j.previousAddresses(answers) {
-		if slices.ContainsFunc(answers, func(a helloAnswer) bool { return a.mute && a.addr == addr }) {
+func (j *joiner) silentAddress(responses []helloResponse) string {
+	for _, addr := range j.previousAddresses(responses) {
+		if slices.ContainsFunc(responses, func(a helloResponse) bool { return a.mute && a.addr == addr }) {
 			return addr
 		}
 	}
@@ -271,8 +271,8 @@ func (j *joiner) silentAddress(answers []helloAnswer) string {
 }
 
 // sameID returns the error for another process that uses this node's id.
-func (j *joiner) sameID(ours *hello, a *helloAnswer) error {
-	j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("another process uses the id %s at %s", a.Self.ID, a.addr))
+func (j *joiner) sameID(ours *hello, a *helloResponse) error {
+	j.net.reject("conflict", a.Self.ID, fmt.Sprintf("another process uses the id %s at %s", a.Self.ID, a.addr))
 	if a.Self.Directory == ours.Self.Directory {
 		return datadir.Exit(datadir.ExitInUse, datadir.ErrInUse, "node %s runs at %s on a copy of this directory", a.Self.ID, a.addr)
 	}
@@ -280,19 +280,19 @@ func (j *joiner) sameID(ours *hello, a *helloAnswer) error {
 }
 
 // removedAt reports whether this node's voter id was a member and is confirmed to be absent now.
-func removedAt(ours *hello, answers []helloAnswer) (index uint64, removed bool) {
-	remembered := slices.ContainsFunc(answers, func(a helloAnswer) bool { return a.err == nil && a.Self.ID != ours.Self.ID && a.You != nil })
+func removedAt(ours *hello, responses []helloResponse) (index uint64, removed bool) {
+	remembered := slices.ContainsFunc(responses, func(a helloResponse) bool { return a.err == nil && a.Self.ID != ours.Self.ID && a.You != nil })
 	if !remembered && !slices.Contains(ours.Members, ours.Self.VoterID()) {
 		return 0, false
 	}
-	return absentAt(ours, answers)
+	return absentAt(ours, responses)
 }
 
 // absentAt reports whether the newest committed configuration lacks this node's voter id, and returns its index.
 // A majority of its voters must confirm it.
-func absentAt(ours *hello, answers []helloAnswer) (index uint64, absent bool) {
+func absentAt(ours *hello, responses []helloResponse) (index uint64, absent bool) {
 	var newest *hello
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err != nil || a.Self.ID == ours.Self.ID {
 			continue
 		}
@@ -303,8 +303,8 @@ func absentAt(ours *hello, answers []helloAnswer) (index uint64, absent bool) {
 	if newest == nil || newest.ConfigIndex < ours.ConfigIndex || len(newest.Voters) == 0 || slices.Contains(newest.Members, ours.Self.VoterID()) {
 		return 0, false
 	}
-	agree := map[string]bool{} // one may have answered at several addresses
-	for _, a := range answers {
+	agree := map[string]bool{} // one may have responded at several addresses
+	for _, a := range responses {
 		if a.err == nil && a.ConfigIndex == newest.ConfigIndex && slices.Contains(newest.Voters, a.Self.VoterID()) {
 			agree[a.Self.ID] = true
 		}
@@ -313,15 +313,15 @@ func absentAt(ours *hello, answers []helloAnswer) (index uint64, absent bool) {
 }
 
 // notMember reports whether the cluster has members and this node is not one of them.
-func notMember(ours *hello, answers []helloAnswer) bool {
-	members := newestConfig(ours, answers).Members
+func notMember(ours *hello, responses []helloResponse) bool {
+	members := newestConfig(ours, responses).Members
 	return len(members) > 0 && !hasName(members, ours.Self.ID)
 }
 
 // newestConfig returns the hello with the newest configuration.
-func newestConfig(ours *hello, answers []helloAnswer) *hello {
+func newestConfig(ours *hello, responses []helloResponse) *hello {
 	newest := ours
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err == nil && !a.ClusterID.IsZero() && len(a.Members) > 0 && a.ConfigIndex > newest.ConfigIndex {
 			newest = a.hello
 		}
@@ -341,12 +341,12 @@ func (j *joiner) removed(index uint64) {
 	j.cfg.Removed(err)
 }
 
-// quorumMissing describes the answers that Raft's start still waits for, or returns "".
-func quorumMissing(ours *hello, answers []helloAnswer) string {
+// quorumMissing describes the responses that Raft's start still waits for, or returns "".
+func quorumMissing(ours *hello, responses []helloResponse) string {
 	voters, index := ours.Voters, ours.ConfigIndex
 	present := map[string]bool{ours.Self.VoterID(): true}
 	var silent []string
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err != nil {
 			silent = append(silent, fmt.Sprintf("%s: %v", a.addr, a.err))
 			continue

@@ -59,15 +59,15 @@ func joinNode(t *testing.T, node, via *testNode) {
 
 // The members of a new cluster learn of it from its founder. Until then, none of them may be told that it must join.
 func TestNodeIsOutsideOnlyIfTheNewestMembersOmitIt(t *testing.T) {
-	answer := func(index uint64, members ...string) helloAnswer {
-		return helloAnswer{hello: &hello{ClusterID: uid.ID{1}, ConfigIndex: index, Members: members}}
+	respond := func(index uint64, members ...string) helloResponse {
+		return helloResponse{hello: &hello{ClusterID: uid.ID{1}, ConfigIndex: index, Members: members}}
 	}
 	fresh := &hello{Self: replica.Peer{ID: "n4"}}
 	require.False(t, notMember(fresh, nil))
-	require.False(t, notMember(fresh, []helloAnswer{{err: errPast}, {hello: &hello{}}}), "no peer has a cluster")
-	require.False(t, notMember(fresh, []helloAnswer{answer(1, "n1", "n4")}))
-	require.True(t, notMember(fresh, []helloAnswer{answer(1, "n1", "n2"), {err: errPast}}))
-	require.False(t, notMember(fresh, []helloAnswer{answer(9, "n1", "n4"), answer(1, "n1")}), "the older list does not count")
+	require.False(t, notMember(fresh, []helloResponse{{err: errPast}, {hello: &hello{}}}), "no peer has a cluster")
+	require.False(t, notMember(fresh, []helloResponse{respond(1, "n1", "n4")}))
+	require.True(t, notMember(fresh, []helloResponse{respond(1, "n1", "n2"), {err: errPast}}))
+	require.False(t, notMember(fresh, []helloResponse{respond(9, "n1", "n4"), respond(1, "n1")}), "the older list does not count")
 }
 
 // Show 5 of the first issue: a fourth node joins while entries are pending and the older log is gone. It leads and

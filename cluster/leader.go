@@ -131,7 +131,7 @@ func (c *Cluster) updateView(in *raftInstance) {
 	}
 }
 
-// abandonAfter is the time that a deposed leader has to answer forwarded proposals.
+// abandonAfter is the time that a deposed leader has to respond to forwarded proposals.
 const abandonAfter = 500 * time.Millisecond
 
 // abandonProposals stops waiting for a hung former leader. Its proposals end as unknown, so clients can retry.
@@ -250,7 +250,7 @@ func (c *Cluster) proposeInit(t *leaderTerm) bool {
 }
 
 // guardTransfer watches a leadership transfer until this node is deposed or accepts entries again. Even a transfer
-// that Raft has answered can hang.
+// that Raft has completed can hang.
 func (t *leaderTerm) guardTransfer() {
 	var guard hraft.TransferGuard
 	for t.ctx.Err() == nil {

@@ -195,7 +195,7 @@ func TestOutcomesHoldThroughLeaderChanges(t *testing.T) {
 		nodes := newTestNodes(t, 3)
 		startAll(nodes)
 		awaitLeader(t, nodes...)
-		var acked, refused sync.Map
+		var acked, rejected sync.Map
 		var acks atomic.Int64
 		var stop atomic.Bool
 		var wg sync.WaitGroup
@@ -214,7 +214,7 @@ func TestOutcomesHoldThroughLeaderChanges(t *testing.T) {
 							acked.Store(command, true)
 							acks.Add(1)
 						case errors.As(err, &pe) && pe.Outcome == NotCommitted:
-							refused.Store(command, true)
+							rejected.Store(command, true)
 							if pe.Reason == ReasonShutdown {
 								return
 							}
@@ -255,7 +255,7 @@ func TestOutcomesHoldThroughLeaderChanges(t *testing.T) {
 			seen[c]++
 		}
 		acked.Range(func(k, _ any) bool { require.Equal(t, 1, seen[k.(string)], "acked %v", k); return true })
-		refused.Range(func(k, _ any) bool { require.Zero(t, seen[k.(string)], "certainly not: %v", k); return true })
+		rejected.Range(func(k, _ any) bool { require.Zero(t, seen[k.(string)], "certainly not: %v", k); return true })
 		require.Greater(t, acks.Load(), int64(50))
 		requireSameLog(t, nodes[0].log, nodes[1].log, 1)
 	})

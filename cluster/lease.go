@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Lease is this node's right to run the emitters it owns (DESIGN 4.17). It runs on the monotonic clock from before the node asked
-// for it. A node whose lease lapsed stops, keeps its epochs, and resumes when the lease is renewed.
+// Lease is the owner lease: this node's right to run the emitters it owns (DESIGN 4.17). It runs on the monotonic clock from
+// before the node asked for it. A node whose lease lapsed stops, keeps its epochs, and resumes when the lease is renewed.
 type Lease interface {
 	// Valid reports whether the lease holds now.
 	Valid() bool

@@ -12,11 +12,11 @@ import (
 	"penstock/cluster/replica"
 )
 
-// phase is the position of a node in its life cycle. Raft answers requests in phaseRunning only.
+// phase is the position of a node in its life cycle. Raft responds to requests in phaseRunning only.
 type phase string
 
 const (
-	phaseJoining    phase = "joining"    // waiting for a cluster, and for a majority of its voters to answer
+	phaseJoining    phase = "joining"    // waiting for a cluster, and for a majority of its voters to respond
 	phaseRepairing  phase = "repairing"  // like joining, and the log needs entries from peers
 	phaseFetching   phase = "fetching"   // like joining, and the state needs a snapshot from a peer
 	phaseRunning    phase = "running"    // Raft runs

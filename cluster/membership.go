@@ -39,7 +39,7 @@ type memberChange struct {
 // fromVoter reports whether the change takes a vote away.
 func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDemote }
 
-// ErrRefused means that a membership change was refused and had no effect.
+// ErrRejected means that a membership change was rejected and had no effect.
 var ErrRejected = errors.New("rejected")
 
 // AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello.
@@ -47,7 +47,7 @@ func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opNonvoter, ID: id})
 }
 
-// Promote gives a member its vote. It is refused until the node holds every payload that may be needed and has caught up.
+// Promote gives a member its vote. It is rejected until the node holds every payload that may be needed and has caught up.
 func (c *Cluster) Promote(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opPromote, ID: id})
 }
@@ -64,7 +64,7 @@ func (c *Cluster) Remove(ctx context.Context, id string, force bool) error {
 }
 
 // Replace moves a node's vote from its lost voter id to its new one, without the waiting times of Replacer. It is
-// refused until the new id has caught up, and while the old one answers.
+// rejected until the new id has caught up, and while the old one responds.
 func (c *Cluster) Replace(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opReplace, ID: id})
 }
@@ -122,7 +122,7 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 }
 
 // mayBeMade reports whether a failed change may still take effect. It must not be retried then, because the next
-// leader could refuse the repeat, and "refused" promises that nothing changed.
+// leader could reject the retry, and "rejected" promises that nothing changed.
 func mayBeMade(err error) bool {
 	var call *peer.CallError
 	if errors.As(err, &call) {
@@ -157,7 +157,7 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 	return encodeChange(c.changeHere(ctx, m)), nil
 }
 
-// The answer to a membership change is one byte for the kind of error, followed by its text.
+// The response to a membership change is one byte for the kind of error, followed by its text.
 var changeErrors = []error{1: ErrRejected, 2: ErrNoLeader, 3: errors.New("failed")}
 
 func encodeChange(err error) []byte {
@@ -184,7 +184,7 @@ func decodeChange(b []byte) error {
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(string(b[1:]), kind.Error()+": "))
 }
 
-// changeHere makes a change on the leader. A concurrent change is refused, because its caller did not know about
+// changeHere makes a change on the leader. A concurrent change is rejected, because its caller did not know about
 // the first.
 func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	t := c.view.readyTerm()
@@ -211,7 +211,7 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 func (t *leaderTerm) commitChanges(ctx context.Context, prev uint64, changes []memberChange) (err error) {
 	for i, m := range changes {
 		if prev, err = t.commitChange(ctx, prev, m); err != nil && i > 0 {
-			// Not wrapped, because ErrRefused and ErrNoLeader promise that nothing changed.
+			// Not wrapped, because ErrRejected and ErrNoLeader promise that nothing changed.
 			return fmt.Errorf("interrupted after %d of %d steps: %v", i, len(changes), err)
 		} else if err != nil {
 			return err

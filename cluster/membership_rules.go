@@ -30,7 +30,7 @@ func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, m.ID)
 	default:
 		var changes []memberChange
-		for _, server := range slices.Backward(s) { // the oldest goes last, so no other id inherits its lease (V5)
+		for _, server := range slices.Backward(s) { // the oldest goes last, so no other id inherits its owner lease (V5)
 			m.ID = string(server.ID)
 			if err := t.allowed(servers, m); err != nil {
 				return nil, err
@@ -42,7 +42,7 @@ func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 	return []memberChange{m}, t.allowed(servers, m)
 }
 
-// allowed refuses unsafe or pointless changes of a voter id that Raft would accept.
+// allowed rejects unsafe or pointless changes of a voter id that Raft would accept.
 func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 	var found *raft.Server
 	for _, s := range servers {
@@ -83,7 +83,7 @@ func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 	return t.cfg.checkFeatureLevel(p)
 }
 
-// upToDate refuses a node that is in doubt, lacks needed entries, or lags far behind.
+// upToDate rejects a node that is in doubt, lacks needed entries, or lags far behind.
 func (t *leaderTerm) upToDate(id string) error {
 	r, ok := t.view.reports.ofVoter(id)
 	switch {
@@ -99,7 +99,7 @@ func (t *leaderTerm) upToDate(id string) error {
 	return nil
 }
 
-// inDoubt is the refusal for a node in doubt, which would raise the quorum without voting.
+// inDoubt is the rejection for a node in doubt, which would raise the quorum without voting.
 func inDoubt(id string) error {
 	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrRejected, id)
 }
@@ -156,7 +156,7 @@ func (t *tally) count(votes, live bool) {
 	}
 }
 
-// keepsQuorum refuses a change that would leave no quorum. Unless forced, it also refuses to give up the last
+// keepsQuorum rejects a change that would leave no quorum. Unless forced, it also will not give up the last
 // tolerated failure or to leave a single voter. A new leader that has not heard every voter asks for a retry.
 func (t *leaderTerm) keepsQuorum(servers []raft.Server, m memberChange) error {
 	var before, after tally

@@ -95,28 +95,28 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 		for _, n := range others {
 			eventually(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it responds")
 		}
-		refused := func(err error, why string) {
+		rejected := func(err error, why string) {
 			t.Helper()
 			require.ErrorIs(t, err, ErrRejected)
 			require.ErrorContains(t, err, why)
 		}
-		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
-		refused(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
-		refused(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
+		rejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
+		rejected(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
+		rejected(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
 
 		// Only one change runs at a time. The second is refused, not queued.
 		leader.c.changing.Lock()
-		refused(others[0].c.Remove(within(t, 5*time.Second), others[1].id, true), "another change of the members is under way")
+		rejected(others[0].c.Remove(within(t, 5*time.Second), others[1].id, true), "another change of the members is under way")
 		leader.c.changing.Unlock()
 
 		others[1].stop()
 		eventually(t, 10*time.Second, func() bool { return !contact(leader, others[1].id) }, "it is dead")
-		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, true), "could never be committed")
-		refused(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
+		rejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, true), "could never be committed")
+		rejected(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
 		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), leader.id), "it leads already")
 		require.NoError(t, leader.c.Remove(within(t, 8*time.Second), others[1].id, false), "the dead one")
 		commit(t, "two of two", leader, others[0])
-		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "one disk would hold the only copy")
+		rejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "one disk would hold the only copy")
 		require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
 		eventually(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
 	})
@@ -137,14 +137,14 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 			<-deposed
 			return encodeChange(changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil
 		})
-		answer := make(chan error, 1)
-		go func() { answer <- asked.c.Remove(within(t, 10*time.Second), gone.id, true) }()
+		response := make(chan error, 1)
+		go func() { response <- asked.c.Remove(within(t, 10*time.Second), gone.id, true) }()
 		<-came
 		require.NoError(t, leader.c.Remove(within(t, 5*time.Second), gone.id, true))
 		eventually(t, 10*time.Second, func() bool { return leader.c.TransferTo(within(t, 3*time.Second), asked.id) == nil }, "another is to lead")
 		eventually(t, 10*time.Second, asked.c.IsLeader, "it leads")
 		close(deposed)
-		err := <-answer
+		err := <-response
 		require.NotErrorIs(t, err, ErrRejected)
 		require.ErrorContains(t, err, raft.ErrLeadershipLost.Error())
 	})

@@ -12,7 +12,7 @@ type metrics struct {
 	leaderChanges                               prometheus.Counter
 	inDoubt, damagedEntries                     prometheus.Gauge
 	repaired, doubtElections, damagedSnapshots  prometheus.Counter
-	proposals, installs, refused                *prometheus.CounterVec
+	proposals, installs, rejected               *prometheus.CounterVec
 	gossipNodes                                 *prometheus.GaugeVec
 	all                                         []prometheus.Collector
 	reg                                         prometheus.Registerer
@@ -40,7 +40,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		Namespace: "penstock", Subsystem: "cluster", Name: "proposals_total", Help: "Proposals by this node, by result: committed, not_committed or unknown."}, []string{"outcome"})
 	m.installs = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Namespace: "penstock", Subsystem: "cluster", Name: "installs_total", Help: "Snapshot installations by direction; more than a few an hour is a fault."}, []string{"direction"})
-	m.refused = prometheus.NewCounterVec(prometheus.CounterOpts{
+	m.rejected = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Namespace: "penstock", Subsystem: "cluster", Name: "rejected_nodes_total",
 		Help: "Rejected nodes, by reason: conflict (the same id twice), foreign (another cluster), key (wrong gossip key), removed (a former member) or version (incompatible program)."}, []string{"reason"})
 	m.gossipNodes = prometheus.NewGaugeVec(prometheus.GaugeOpts{
@@ -55,9 +55,9 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	m.repaired = counter("repaired_entries_total", "Lost log entries restored from another node.")
 	m.doubtElections = counter("doubt_elections_total", "Elections in which nodes in doubt took part, because the other voters were not a majority. The longest log won.")
 	m.damagedSnapshots = counter("damaged_snapshots_total", "Damaged snapshots, renamed and kept.")
-	m.all = append(m.all, m.leaderChanges, m.proposals, m.installs, m.refused, m.gossipNodes)
+	m.all = append(m.all, m.leaderChanges, m.proposals, m.installs, m.rejected, m.gossipNodes)
 	for _, r := range []string{"conflict", "foreign", "key", "removed", "tls", "version"} {
-		m.refused.WithLabelValues(r)
+		m.rejected.WithLabelValues(r)
 	}
 	for _, s := range []gossip.State{gossip.Alive, gossip.Dead, gossip.Left} {
 		m.gossipNodes.WithLabelValues(string(s))

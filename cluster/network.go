@@ -20,12 +20,12 @@ import (
 // network owns the ports of a node and its connections to peers.
 type network struct {
 	*base
-	keys     *gossip.Keyring
-	endpoint *peer.Endpoint
-	server   *peer.Server
-	client   *peer.Client
-	refusals refusalLog
-	heard    heardMembers
+	keys       *gossip.Keyring
+	endpoint   *peer.Endpoint
+	server     *peer.Server
+	client     *peer.Client
+	rejections rejectionLog
+	heard      heardMembers
 
 	raftPort, gossipPort *peer.Listener // gossipPort is nil without a gossip address
 	raftAddr, gossipAddr string         // as advertised
@@ -47,7 +47,7 @@ func newNetwork(b *base) (*network, error) {
 
 func (n *network) listen() error {
 	var err error
-	if n.raftPort, err = n.endpoint.Listen("raft", n.cfg.RaftAddr, peer.Policy{Allowed: n.acceptPeer, Rejected: n.refuseStranger}); err != nil {
+	if n.raftPort, err = n.endpoint.Listen("raft", n.cfg.RaftAddr, peer.Policy{Allowed: n.acceptPeer, Rejected: n.rejectUnauthenticated}); err != nil {
 		return err
 	}
 	if n.raftAddr, err = n.advertised("raft", n.cfg.RaftAdvertise, n.raftPort); err != nil {
@@ -76,7 +76,7 @@ func (n *network) listen() error {
 // number for its packets.
 func (n *network) listenGossip() error {
 	for try := 0; ; try++ {
-		l, err := n.endpoint.Listen("gossip", n.cfg.GossipAddr, peer.Policy{Allowed: n.acceptGossip, Rejected: n.refuseStranger})
+		l, err := n.endpoint.Listen("gossip", n.cfg.GossipAddr, peer.Policy{Allowed: n.acceptGossip, Rejected: n.rejectUnauthenticated})
 		if err != nil {
 			return err
 		}
@@ -132,7 +132,7 @@ func (n *network) advertised(what, configured string, l *peer.Listener) (string,
 	return net.JoinHostPort(host, port), nil
 }
 
-// acceptPeer refuses a connection with the wrong cluster, the wrong recipient, or an invalid or removed sender.
+// acceptPeer rejects a connection with the wrong cluster, the wrong recipient, or an invalid or removed sender.
 func (n *network) acceptPeer(h peer.Header) error {
 	id := n.replica.ClusterID()
 	switch {
@@ -141,14 +141,14 @@ func (n *network) acceptPeer(h peer.Header) error {
 	case h.Cluster != uid.ID(id):
 		return fmt.Errorf("cluster %s", h.Cluster)
 	case h.Kind == peer.KindRaft && h.To != n.replica.VoterID():
-		// Raft counts an answer for the id that it dialed, so this disk would count as the lost one too (V2).
+		// Raft counts a response for the id that it dialed, so this disk would count as the lost one too (V2).
 		return fmt.Errorf("meant for voter %q", h.To)
 	case h.Kind != peer.KindRaft && h.To != n.cfg.NodeID:
 		return fmt.Errorf("meant for node %q", h.To)
 	case peer.CheckNodeID(h.From) != nil:
 		return fmt.Errorf("from %q", h.From)
 	}
-	return cmp.Or(n.linkUp(h.From), n.refuseRemoved(h))
+	return cmp.Or(n.linkUp(h.From), n.rejectRemoved(h))
 }
 
 func (n *network) acceptGossip(h peer.Header) error {
@@ -160,7 +160,7 @@ func (n *network) acceptGossip(h peer.Header) error {
 	case peer.CheckNodeID(h.From) != nil:
 		return fmt.Errorf("from %q", h.From)
 	}
-	return cmp.Or(n.linkUp(h.From), n.refuseRemoved(h))
+	return cmp.Or(n.linkUp(h.From), n.rejectRemoved(h))
 }
 
 func (n *network) linkUp(peer string) error {
@@ -219,42 +219,42 @@ func (n *network) dropStalled(peer string) {
 	}
 }
 
-// refusalLog limits repeated log lines about refused peers.
-type refusalLog struct {
+// rejectionLog limits repeated log lines about rejected peers.
+type rejectionLog struct {
 	mu   sync.Mutex
 	last map[string]time.Time
 }
 
 const (
-	refusalPause   = time.Minute
-	maxRefusalSeen = 256
+	rejectionPause   = time.Minute
+	maxRejectionSeen = 256
 )
 
-func (r *refusalLog) first(key string, now time.Time) bool {
+func (r *rejectionLog) first(key string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if last, ok := r.last[key]; ok && now.Sub(last) < refusalPause {
+	if last, ok := r.last[key]; ok && now.Sub(last) < rejectionPause {
 		return false
 	}
-	if r.last == nil || len(r.last) >= maxRefusalSeen {
+	if r.last == nil || len(r.last) >= maxRejectionSeen {
 		r.last = map[string]time.Time{}
 	}
 	r.last[key] = now
 	return true
 }
 
-// refuse counts and logs the refusal of a peer, and returns it as an error.
-func (n *network) refuse(reason, peer, why string) error {
-	n.metrics.refused.WithLabelValues(reason).Inc()
-	if n.refusals.first(reason+" "+peer, time.Now()) {
+// reject counts and logs the rejection of a peer, and returns it as an error.
+func (n *network) reject(reason, peer, why string) error {
+	n.metrics.rejected.WithLabelValues(reason).Inc()
+	if n.rejections.first(reason+" "+peer, time.Now()) {
 		n.logger.Error("a node is rejected", "reason", reason, "peer", peer, "why", why)
 	}
 	return errors.New(why)
 }
 
-// refuseStranger counts a connection that failed to authenticate. It names no peer, so that all strangers share
+// rejectUnauthenticated counts a connection that failed to authenticate. It names no peer, so that all such callers share
 // one log line a minute for each reason.
-func (n *network) refuseStranger(reason, why string) { n.refuse(reason, "", why) }
+func (n *network) rejectUnauthenticated(reason, why string) { n.reject(reason, "", why) }
 
 // SetGossipKeys replaces the keys of a running node. A rotation has three steps, each on every node: add the new key
 // after the old one, put it first, remove the old one. peer.Endpoint renews the open connections.

@@ -23,8 +23,8 @@ var changeNames = map[string]memberOp{
 }
 
 // ChangeIsNoop reports whether a membership change (join, promote, demote, remove, transfer) is already in effect. If
-// so, err is the answer that the change would get. It writes nothing, and reports false after a second without an
-// answer.
+// so, err is the result that the change would get. It writes nothing, and reports false after a second without a
+// result.
 func (c *Cluster) ChangeIsNoop(ctx context.Context, change, id string) (noop bool, err error) {
 	m := memberChange{Op: changeNames[change], ID: id}
 	leader := c.Leader()
@@ -47,7 +47,7 @@ func (c *Cluster) ChangeIsNoop(ctx context.Context, change, id string) (noop boo
 	return true, decodeChange(b[1:])
 }
 
-// serveIsNoop answers with one byte, 1 for yes, followed by the answer that the change would get.
+// serveIsNoop responds with one byte, 1 for yes, followed by the result that the change would get.
 func (c *Cluster) serveIsNoop(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	var m memberChange
 	if err := json.Unmarshal(body, &m); err != nil {

@@ -22,8 +22,8 @@ func TestRepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 		before, _ := leader.log.LastIndex()
 		for _, n := range []*testNode{leader, follower} {
 			for _, x := range []struct {
-				change, id, answer string
-				noop               bool
+				change, id, response string
+				noop                 bool
 			}{
 				{"join", follower.id, "is a member already", true},
 				{"promote", follower.id, "is a voter already", true},
@@ -36,12 +36,12 @@ func TestRepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 			} {
 				noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id)
 				require.Equal(t, x.noop, noop, "%s %s on %s", x.change, x.id, n.id)
-				if x.answer == "" {
+				if x.response == "" {
 					require.NoError(t, err)
 					continue
 				}
 				require.ErrorIs(t, err, ErrRejected)
-				require.ErrorContains(t, err, x.answer)
+				require.ErrorContains(t, err, x.response)
 			}
 		}
 		after, _ := leader.log.LastIndex()

@@ -16,7 +16,7 @@ type Outcome uint8
 const (
 	// NotCommitted means that the command is in no log, and never will be.
 	NotCommitted Outcome = 1
-	// Unknown means that the command may be committed. A retry is safe only if the state machine detects repeats.
+	// Unknown means that the command may be committed. A retry is safe only if the state machine detects duplicates.
 	Unknown Outcome = 2
 )
 
@@ -37,9 +37,9 @@ const (
 	ReasonShutdown       Reason = "shutdown"        // this node or the leader is stopping
 	ReasonTooLarge       Reason = "too-large"       // the command can never be proposed
 	ReasonLeadershipLost Reason = "leadership-lost" // appended, then the leader stepped down
-	ReasonConnection     Reason = "connection-lost" // sent to the leader, no answer
+	ReasonConnection     Reason = "connection-lost" // sent to the leader, no response
 	ReasonStorage        Reason = "storage"         // the leader's log failed under it
-	ReasonForbidden      Reason = "forbidden"       // the leader refused the caller's grant
+	ReasonForbidden      Reason = "forbidden"       // the leader rejected the caller's grant
 	ReasonUnsupported    Reason = "unsupported"     // the leader's version does not know the command; a later one may
 	ReasonInternal       Reason = "internal"
 )
@@ -75,8 +75,8 @@ func unknown(r Reason, err error) *ProposeError {
 // dispatchLogs touches the log:
 //
 //	ErrEnqueueTimeout                never left our hands
-//	ErrNotLeader                     refused by the main loop of a node that does not lead
-//	ErrLeadershipTransferInProgress  refused by the leader's loop before dispatch
+//	ErrNotLeader                     rejected by the main loop of a node that does not lead
+//	ErrLeadershipTransferInProgress  rejected by the leader's loop before dispatch
 //
 // ErrRaftShutdown is not among them: processLogs gives it for an entry that is committed and only not applied here. Nor is a raw store
 // error: a write whose fsync failed may be on disk and commit later.
@@ -126,7 +126,7 @@ func classifyCall(err error) *ProposeError {
 	}
 }
 
-// The answer to a forwarded proposal:
+// The response to a forwarded proposal:
 //
 //	+---------+------------+--------+------------------------------+
 //	| outcome | reason len | reason | result, or text of the error |

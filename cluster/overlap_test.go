@@ -149,12 +149,12 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	before := leader.sm.commands()
 
 	h := leader.holdFsyncs()
-	answer := make(chan error, 1)
+	response := make(chan error, 1)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		_, err := leader.c.Propose(ctx, []byte("in between"))
-		answer <- err
+		response <- err
 	}()
 	<-h.begun
 	durable := leader.wal.Durable()
@@ -164,7 +164,7 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	}, "the follower gets the entry while the leader's fsync runs, and Raft on the leader counts both copies")
 	if leader.c.view.instance().raft.CommitIndex() <= durable {
 		leader.cut(h)
-		<-answer
+		<-response
 		follower.stop()
 		return false
 	}
@@ -179,11 +179,11 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	}
 	require.Equal(t, before, leader.sm.commands())
 	require.Equal(t, before, follower.sm.commands())
-	require.Empty(t, answer)
+	require.Empty(t, response)
 	eventually(t, 10*time.Second, leader.c.replica.Log.Silent, "a leader whose fsync hangs falls silent, also in the background")
 
 	leader.cut(h)
-	require.Error(t, <-answer)
+	require.Error(t, <-response)
 	follower.stop()
 	leader.start()
 	away.start()

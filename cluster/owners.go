@@ -14,7 +14,7 @@ import (
 	"penstock/internal/loop"
 )
 
-// leaseMargin is a new leader's extra wait beyond a full lease. It covers drift between monotonic clocks.
+// leaseMargin is a new leader's extra wait beyond a full owner lease. It covers drift between monotonic clocks.
 const leaseMargin = 200 * time.Millisecond
 
 // renewals renews the lease four times per TTL. A grant counts from the moment before the request.
@@ -54,8 +54,8 @@ func (c *Cluster) renew(ctx context.Context, leader string) bool {
 
 // askLease sends the leader this node's lease state and applied index.
 //
-//	question  | held u8 | applied u64 | voter id, unless it is the name |
-//	answer  | granted u8 |     integers are little-endian
+//	request  | held u8 | applied u64 | voter id, unless it is the name |
+//	response | granted u8 |     integers are little-endian
 func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL/2)
 	defer cancel()
@@ -65,20 +65,20 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 	if c.lease.Valid() {
 		question[0] = 1
 	}
-	var answer []byte
+	var response []byte
 	if leader == c.cfg.NodeID {
-		answer, err = c.serveLease(ctx, leader, question)
+		response, err = c.serveLease(ctx, leader, question)
 	} else {
-		answer, err = c.net.client.Call(ctx, peer.LaneControl, leader, methodLease, question)
+		response, err = c.net.client.Call(ctx, peer.LaneControl, leader, methodLease, question)
 	}
 	if err != nil {
 		return false, err
 	}
-	return len(answer) == 1 && answer[0] == 1, nil
+	return len(response) == 1 && response[0] == 1, nil
 }
 
 // serveLease grants a lease. The leader first confirms its leadership with requests sent after the question
-// arrived. It records the grant before it answers.
+// arrived. It records the grant before it responds.
 //
 // A node without a valid lease must have applied every emitter move. Otherwise it could deliver for an emitter
 // that has a new owner. The leader itself knows every move only once it has applied the entries of earlier terms.

@@ -26,9 +26,9 @@ func TestLapsedLeaseIsGrantedOnlyToANodeThatKnowsEveryMove(t *testing.T) {
 		leader.propose(t, "after")
 
 		ask := func(held byte, applied uint64) []byte {
-			answer, err := leader.c.serveLease(within(t, 5*time.Second), "n2", binary.LittleEndian.AppendUint64([]byte{held}, applied))
+			response, err := leader.c.serveLease(within(t, 5*time.Second), "n2", binary.LittleEndian.AppendUint64([]byte{held}, applied))
 			require.NoError(t, err)
-			return answer
+			return response
 		}
 		require.Equal(t, []byte{0}, ask(0, moved-1), "it does not know of the move")
 		require.Equal(t, []byte{1}, ask(0, moved), "it does; the entries behind it may be on their way")
@@ -52,15 +52,15 @@ func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
 		beforeTheMove := binary.LittleEndian.AppendUint64([]byte{0}, old.sm.OwnersIndex()-1)
 		old.stop()
 
-		var answer []byte
+		var response []byte
 		eventually(t, 30*time.Second, func() bool {
 			return slices.ContainsFunc(others, func(n *testNode) bool {
 				var err error
-				answer, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
+				response, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
 				return err == nil
 			})
 		}, "a new leader responds")
-		require.Equal(t, []byte{0}, answer)
+		require.Equal(t, []byte{0}, response)
 	})
 }
 

@@ -89,8 +89,8 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 }
 
 func (c *Cluster) enterInFlight(ctx context.Context, command []byte) (leave func(), ok bool) {
-	holders := c.cfg.QuotaOwners(peer.Request{Method: methodPropose, Grant: peer.GrantOf(ctx), Body: command})
-	return c.inFlight.Enter(int64(len(command)+commandExtra), c.cfg.NodeID, holders)
+	owners := c.cfg.QuotaOwners(peer.Request{Method: methodPropose, Grant: peer.GrantOf(ctx), Body: command})
+	return c.inFlight.Enter(int64(len(command)+commandExtra), c.cfg.NodeID, owners)
 }
 
 var errOverloaded = errors.New("too many bytes in flight")

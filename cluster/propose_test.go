@@ -55,9 +55,9 @@ func TestAForwardedCommandThatIsTooLargeIsRefused(t *testing.T) {
 		follower := followerOf(nodes, leader)
 		b, err := follower.c.net.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, maxCommand+1))
 		require.NoError(t, err)
-		_, refused := decodeOutcome(b)
-		require.NotNil(t, refused)
-		require.Equal(t, ReasonTooLarge, refused.Reason)
-		require.Equal(t, NotCommitted, refused.Outcome)
+		_, rejected := decodeOutcome(b)
+		require.NotNil(t, rejected)
+		require.Equal(t, ReasonTooLarge, rejected.Reason)
+		require.Equal(t, NotCommitted, rejected.Outcome)
 	})
 }

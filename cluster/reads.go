@@ -48,7 +48,7 @@ func (g *readGroup) takeBatch() *readBatch {
 	return b
 }
 
-// serveReads answers the reads of one term, a group at a time.
+// serveReads serves the reads of one term, a group at a time.
 func (t *leaderTerm) serveReads() {
 	for {
 		select {
@@ -210,12 +210,12 @@ func (c *Cluster) TryReadIndex(ctx context.Context) (uint64, error) {
 	began := time.Now()
 	index, err := c.tryReadIndex(ctx)
 	if err != nil {
-		return 0, fmt.Errorf("read index: %w", unanswered(time.Since(began), err))
+		return 0, fmt.Errorf("read index: %w", noResponse(time.Since(began), err))
 	}
 	return index, c.waitApplied(ctx, index)
 }
 
-// findReadIndex asks the current leader until one answers.
+// findReadIndex asks the current leader until one responds.
 func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaderWait)
 	defer cancel()
@@ -230,15 +230,15 @@ func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 		case <-changed:
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
-			return 0, unanswered(time.Since(began), err)
+			return 0, noResponse(time.Since(began), err)
 		case <-c.life.ctx.Done():
 			return 0, ErrClosed
 		}
 	}
 }
 
-// unanswered is the error of a read that no leader answered.
-func unanswered(waited time.Duration, last error) error {
+// noResponse is the error of a read that no leader served.
+func noResponse(waited time.Duration, last error) error {
 	waited = waited.Round(100 * time.Millisecond)
 	if errors.Is(last, ErrNoLeader) {
 		return fmt.Errorf("%w within %s", ErrNoLeader, waited)

@@ -20,11 +20,11 @@ func (j *joiner) mayRenew() bool {
 	return j.replica.MayRenew() && !j.life.phase().started() && !j.replica.Identity.Get().NewVoter
 }
 
-// renewIfLost takes a new voter id if the answers show that the present one must not be used again. If the node
+// renewIfLost takes a new voter id if the responses show that the present one must not be used again. If the node
 // may not take one, it returns the error that ends the process.
-func (j *joiner) renewIfLost(ours *hello, answers []helloAnswer) (renewed bool, err error) {
+func (j *joiner) renewIfLost(ours *hello, responses []helloResponse) (renewed bool, err error) {
 	why := j.outdated
-	if index, ok := replacedAt(ours, answers); ok {
+	if index, ok := replacedAt(ours, responses); ok {
 		why = fmt.Sprintf("the members as of index %d have node %s under another voter id than %s", index, ours.Self.ID, ours.Self.VoterID())
 	}
 	if why == "" {
@@ -43,19 +43,19 @@ func (j *joiner) renewIfLost(ours *hello, answers []helloAnswer) (renewed bool, 
 
 // replacedAt reports whether a majority confirms that another voter id has this node's seat, and at which index.
 // That does not count against a new id that has yet to be admitted.
-func replacedAt(ours *hello, answers []helloAnswer) (index uint64, replaced bool) {
-	if !displaced(ours, answers) {
+func replacedAt(ours *hello, responses []helloResponse) (index uint64, replaced bool) {
+	if !displaced(ours, responses) {
 		return 0, false
 	}
 	if ours.Self.NewVoter {
-		return removedAt(ours, answers)
+		return removedAt(ours, responses)
 	}
-	return absentAt(ours, answers)
+	return absentAt(ours, responses)
 }
 
 // displaced reports whether the newest known configuration has this node's name, but not its voter id.
-func displaced(ours *hello, answers []helloAnswer) bool {
-	members := newestConfig(ours, answers).Members
+func displaced(ours *hello, responses []helloResponse) bool {
+	members := newestConfig(ours, responses).Members
 	return !slices.Contains(members, ours.Self.VoterID()) && hasName(members, ours.Self.ID)
 }
 
@@ -65,12 +65,12 @@ func hasName(voters []string, name string) bool {
 
 // claimName raises the incarnation above those of the node's other voter ids, so that peers send requests for its
 // name here. After startup only an active voter does so. Otherwise two processes would outbid each other forever.
-func (j *joiner) claimName(answers []helloAnswer) error {
+func (j *joiner) claimName(responses []helloResponse) error {
 	if j.life.phase().started() && (j.view.leader() == "" || !slices.Contains(j.replica.Voters(), j.replica.VoterID())) {
 		return nil
 	}
 	var highest uint64
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err == nil && a.Namesake != nil && a.Namesake.Incarnation < maxIncarnation {
 			highest = max(highest, a.Namesake.Incarnation)
 		}
@@ -88,14 +88,14 @@ func (j *joiner) claimName(answers []helloAnswer) error {
 
 // majorityLost returns advice for the operator if so many voters run under new ids that the rest cannot elect a
 // leader. Otherwise it returns "".
-func majorityLost(ours *hello, answers []helloAnswer) string {
+func majorityLost(ours *hello, responses []helloResponse) string {
 	running := []string{ours.Self.VoterID()}
-	for _, a := range answers {
+	for _, a := range responses {
 		if a.err == nil {
 			running = append(running, a.Self.VoterID())
 		}
 	}
-	voters := newestConfig(ours, answers).Voters
+	voters := newestConfig(ours, responses).Voters
 	var lost []string
 	for _, id := range voters {
 		if name := peer.NameOf(id); hasName(running, name) && !slices.Contains(running, id) {
@@ -111,12 +111,12 @@ func majorityLost(ours *hello, answers []helloAnswer) string {
 }
 
 // noteStanding publishes the conclusions from a round of hellos for Status.
-func (j *joiner) noteStanding(ours *hello, answers []helloAnswer) {
-	advice, waits := majorityLost(ours, answers), displaced(ours, answers)
+func (j *joiner) noteStanding(ours *hello, responses []helloResponse) {
+	advice, waits := majorityLost(ours, responses), displaced(ours, responses)
 	st := &j.view.st
 	st.Lock()
 	oldAdvice, waited := st.majorityLost, st.displaced
-	st.outside = notMember(ours, answers)
+	st.outside = notMember(ours, responses)
 	st.displaced = waits
 	st.majorityLost = advice
 	st.Unlock()

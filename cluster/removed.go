@@ -11,13 +11,13 @@ import (
 	"penstock/cluster/peer"
 )
 
-// A node is removed if it was a member once, and is none now. It still has its keys, so this node refuses it by name
-// (DESIGN 4.7). A node that was never a member is not refused, because this node may have missed its join.
+// A node is removed if it was a member once, and is none now. It still has its keys, so this node rejects it by name
+// (DESIGN 4.7). A node that was never a member is not rejected, because this node may have missed its join.
 //
 // The peer store knows the former members that this node has seen. The replicated state lists the others.
 //
 // This node's configuration may be old, and Raft alone cannot bring it up to date: the leader may be a node that has
-// joined again, and that this node still refuses. So the newer configurations in the hellos of others count first.
+// joined again, and that this node still rejects. So the newer configurations in the hellos of others count first.
 
 // leavingFor is how long a removed node may still forward the requests that it has accepted.
 const leavingFor = 10 * time.Second
@@ -55,7 +55,7 @@ func (h *heardMembers) after(index uint64) map[string]heardConfig {
 	return maps.Clone(h.by)
 }
 
-// isRemoved reports whether this node refuses the named one.
+// isRemoved reports whether this node rejects the named one.
 func (n *network) isRemoved(name string) bool {
 	return name != n.cfg.NodeID && !n.isMember(name) && n.wasMember(name)
 }
@@ -108,15 +108,15 @@ func (c *Cluster) RemovedNodes() []string { return c.net.removedNodes() }
 // leaving reports whether a node was removed so lately that it may still forward requests.
 func (n *network) leaving(name string) bool { return n.replica.Peers.MemberWithin(name, leavingFor) }
 
-// refuseRemoved returns an error for a connection from a removed node. Its hellos are answered, because it learns of
+// rejectRemoved returns an error for a connection from a removed node. Its hellos get a response, because it learns of
 // its removal from them, and because a join needs its address.
-func (n *network) refuseRemoved(h peer.Header) error {
+func (n *network) rejectRemoved(h peer.Header) error {
 	if h.Kind == peer.KindHello || !n.isRemoved(h.From) {
 		return nil
 	}
 	switch {
 	case !n.leaving(h.From):
-		return n.refuse("removed", h.From, errRemovedPeer(h.From).Error())
+		return n.reject("removed", h.From, errRemovedPeer(h.From).Error())
 	case h.Kind == peer.KindPeer:
 		return nil
 	}
@@ -152,17 +152,17 @@ func (n *network) dropRemoved(ctx context.Context) {
 	}
 }
 
-// distrustRemoved notes the configurations in a round of hellos, and then marks the answers of removed nodes as failed.
-// Such an answer could otherwise tell this node that it is removed itself, or that its cluster was replaced.
-func (j *joiner) distrustRemoved(ours *hello, answers []helloAnswer) {
-	for _, a := range answers {
+// distrustRemoved notes the configurations in a round of hellos, and then marks the responses of removed nodes as failed.
+// Such a response could otherwise tell this node that it is removed itself, or that its cluster was replaced.
+func (j *joiner) distrustRemoved(ours *hello, responses []helloResponse) {
+	for _, a := range responses {
 		if a.err == nil && a.Self.ID != ours.Self.ID && a.ClusterID == ours.ClusterID {
 			j.net.heard.note(a.hello)
 		}
 	}
-	for i, a := range answers {
+	for i, a := range responses {
 		if a.err == nil && j.net.isRemoved(a.Self.ID) {
-			answers[i].err = errRemovedPeer(a.Self.ID)
+			responses[i].err = errRemovedPeer(a.Self.ID)
 		}
 	}
 }

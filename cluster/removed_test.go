@@ -129,7 +129,7 @@ func TestANodeThatNeverSawTheMemberKnowsItFromTheState(t *testing.T) {
 			return n.c.net.acceptPeer(peer.Header{Kind: peer.KindRaft, Cluster: n.c.replica.ClusterID(), From: name, To: n.id})
 		}
 		require.ErrorContains(t, from("n4"), "was removed")
-		require.Equal(t, 1, n.refused("removed"))
+		require.Equal(t, 1, n.rejected("removed"))
 		require.NoError(t, from("n5"), "this node may have missed a join")
 		require.Equal(t, []string{"n4"}, n.c.RemovedNodes())
 	})

@@ -259,16 +259,16 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 				}
 			}
 			order := random.Perm(3)
-			refused := -1
+			rejected := -1
 			for _, i := range order {
 				if err := nodes[i].open(); err != nil { // two neighbouring headers, or one and the mark: the live segments are unknown
 					require.True(t, hraft.IsDamage(err), "%v", err)
 					require.NotEqual(t, whole, i)
-					refused = i
+					rejected = i
 				}
 			}
-			if refused >= 0 {
-				t.Logf("round %d: node %d is rejected", round, refused)
+			if rejected >= 0 {
+				t.Logf("round %d: node %d is rejected", round, rejected)
 				break
 			}
 			awaitLeader(t, plain...)

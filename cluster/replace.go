@@ -23,7 +23,7 @@ const (
 //	voter      -          the new id says hello with the node's certificate
 //	voter      nonvoter   the new id catches up, and the old id stays silent for After
 //	nonvoter   nonvoter
-//	nonvoter   voter      the last lease of the old id expires
+//	nonvoter   voter      the last owner lease of the old id expires
 //	-          voter
 //
 // Each step is one ordinary Raft change, made against the committed configuration that it was planned for. That

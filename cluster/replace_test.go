@@ -264,7 +264,7 @@ func newIDNeitherLeadsNorDelivers(t *testing.T) {
 	h.admit(n)
 	h.settle()
 	require.True(t, n.c.Status().Replacing)
-	refused := func(what string, try func(*Cluster) error) {
+	rejected := func(what string, try func(*Cluster) error) {
 		h.await(what+" is rejected", func() bool {
 			err := try(h.leader().c)
 			require.Error(t, err, what)
@@ -277,9 +277,9 @@ func newIDNeitherLeadsNorDelivers(t *testing.T) {
 			return err
 		}
 	}
-	refused("a transfer", func(c *Cluster) error { return c.TransferTo(t.Context(), n.id) })
-	refused("a promotion", func(c *Cluster) error { return c.Promote(t.Context(), n.id) })
-	refused("a lease", leaseFor(n.voter()))
+	rejected("a transfer", func(c *Cluster) error { return c.TransferTo(t.Context(), n.id) })
+	rejected("a promotion", func(c *Cluster) error { return c.Promote(t.Context(), n.id) })
+	rejected("a lease", leaseFor(n.voter()))
 
 	errNoIntent := errors.New("no intent")
 	h.await("the vote moves only under an audit intent", func() bool {
@@ -290,11 +290,11 @@ func newIDNeitherLeadsNorDelivers(t *testing.T) {
 
 	start := time.Now()
 	h.stepUntil("promoted", func(*Replacer) bool { return h.seat(n).swapped() })
-	refused("a lease for the new voter", leaseFor(n.voter()))
-	refused("a lease for the old id", leaseFor(old))
+	rejected("a lease for the new voter", leaseFor(n.voter()))
+	rejected("a lease for the old id", leaseFor(old))
 	h.stepUntil("the old id is removed", func(*Replacer) bool { return !h.seat(n).replacing() })
 	require.Greater(t, time.Since(start), n.c.cfg.LeaseTTL)
-	refused("a lease for the removed id", leaseFor(old))
+	rejected("a lease for the removed id", leaseFor(old))
 	h.heal(n)
 }
 

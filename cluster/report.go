@@ -24,22 +24,22 @@ const (
 	savePeersPause = 5 * time.Second
 )
 
-// report is each node's status, sent to the leader every second. The leader's answer holds all reports.
+// report is each node's status, sent to the leader every second. The leader's response holds all reports.
 type report struct {
 	Self            replica.Peer    `json:"self"` // LastIndex and LastTerm are the durable end of its log
 	Term            uint64          `json:"term"`
 	Applied         uint64          `json:"applied"`
 	Base            uint64          `json:"base"`
 	PayloadComplete bool            `json:"payload_complete"`
-	InDoubt         bool            `json:"in_doubt,omitempty"` // it refuses votes and leadership
+	InDoubt         bool            `json:"in_doubt,omitempty"` // it grants no votes and does not lead
 	Wall            int64           `json:"wall"`               // its wall clock, unix nanoseconds
 	Extra           json.RawMessage `json:"extra,omitempty"`
-	Age             time.Duration   `json:"age"` // in the leader's answer: how long ago it was heard
+	Age             time.Duration   `json:"age"` // in the leader's response: how long ago it was heard
 
 	heard time.Time
 }
 
-type reportAnswer struct {
+type reportResponse struct {
 	Term    uint64   `json:"term"`
 	Now     int64    `json:"now"` // the cluster's time; 0 while a new leader has not set its clock yet
 	Reports []report `json:"reports"`
@@ -167,7 +167,7 @@ func (p *reporter) send(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var a reportAnswer
+	var a reportResponse
 	if err := json.Unmarshal(b, &a); err != nil {
 		return fmt.Errorf("decode the response to a report: %w", err)
 	}
@@ -223,7 +223,7 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	p.view.reports.put(r)
 	p.replica.Peers.NoteEnd(r.Self.VoterID(), r.Self.LogEnd())
 	p.replica.Floor.Reached(r.Self.VoterID(), r.Base, r.Self.LastIndex)
-	a := reportAnswer{Term: t.term}
+	a := reportResponse{Term: t.term}
 	if t.isReady() {
 		a.Now, _ = p.clock.Now()
 	}

@@ -15,15 +15,15 @@ var (
 	errUnsynced = errors.New("the log is not durable up to there yet")
 )
 
-// filterRPC sees each incoming RPC before Raft does, and reports whether it answered it.
+// filterRPC sees each incoming RPC before Raft does, and reports whether it responded to it.
 //
-// An instance that is about to be replaced answers with errors. The leader would take a refusal for a missing
+// An instance that is about to be replaced responds with errors. The leader would take a rejection for a missing
 // entry, step back past the start of its log, and then send only snapshots.
 //
-// A snapshot is acknowledged without installation if the log already holds its label. The leader repeats a
-// snapshot whose answer was lost, and would retry a refused one forever.
+// A snapshot is acknowledged without installation if the log already holds its label. The leader retries a
+// snapshot whose response was lost, and would retry a rejected one forever.
 //
-// A vote that mayVote forbids is refused with Granted false, because Raft takes some errors for a granted
+// A vote that mayVote forbids is rejected with Granted false, because Raft takes some errors for a granted
 // pre-vote.
 func (c *Cluster) filterRPC(rpc raft.RPC) bool {
 	if c.life.phase() != phaseRunning {
@@ -82,7 +82,7 @@ func (c *Cluster) filterElection(rpc raft.RPC) bool {
 	return true
 }
 
-// discard answers rpc. It first drains an attached snapshot, in a separate goroutine.
+// discard responds to rpc. It first drains an attached snapshot, in a separate goroutine.
 func discard(rpc raft.RPC, resp any, err error) {
 	if rpc.Reader == nil {
 		rpc.Respond(resp, err)

@@ -57,7 +57,7 @@ func (s seat) vacant() bool { return s.replacing() && s.voter() == "" }
 // swapped reports whether the new id has the vote and the old one is still a member.
 func (s seat) swapped() bool { return s.voter() != "" && s.voter() != s.oldest() }
 
-// mayLease reports whether a voter id may have the node's lease. Emitters belong to the name, so two ids must never
+// mayLease reports whether a voter id may have the node's owner lease. Emitters belong to the name, so two ids must never
 // hold a lease at once (V5). The old id has it while it votes, and the new id once the old one is removed.
 func (s seat) mayLease(voter string) bool {
 	return len(s) > 0 && voter == s.oldest() && (!s.replacing() || voter == s.voter())

@@ -25,7 +25,7 @@ const (
 	snapshotRetry   = 30 * time.Second // after one that failed
 )
 
-var errNoRoom = errors.New("not enough free space")
+var errNoSpace = errors.New("not enough free space")
 
 // run takes snapshots when they are due.
 func (s *snapshotter) run(ctx context.Context) {
@@ -51,8 +51,8 @@ func (s *snapshotter) take() error {
 		return fmt.Errorf("take snapshot: %w", ErrNoLeader)
 	}
 	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotSpace != nil {
-		if room := s.cfg.SnapshotSpace(); m.Size > room { // the next one will be about as large
-			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, and only %d are available", errNoRoom, m.Size, max(0, room))
+		if space := s.cfg.SnapshotSpace(); m.Size > space { // the next one will be about as large
+			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, and only %d are available", errNoSpace, m.Size, max(0, space))
 		}
 	}
 	// Raft applies nothing while the state machine writes the snapshot's checkpoint. This one leaves it little to write.

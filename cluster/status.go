@@ -128,7 +128,7 @@ func (c *Cluster) LeaderSince() time.Time {
 	return c.view.st.leaderSince
 }
 
-// Changed returns a channel that is closed at the next change of leadership, members or lease. Get it before
+// Changed returns a channel that is closed at the next change of leadership, members or owner lease. Get it before
 // reading those.
 func (c *Cluster) Changed() <-chan struct{} { return c.view.changed.Wait() }
 

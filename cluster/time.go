@@ -124,28 +124,28 @@ func (k *timekeeper) takeOver(t *leaderTerm) error {
 	return k.save()
 }
 
-// readings asks the other voters for the time, until one answers precisely, all have answered, or the wait ends.
+// readings asks the other voters for the time, until one responds precisely, all have responded, or the wait ends.
 // known is true if some node has measured the time, or a majority has reported its wall clocks.
 func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool) {
 	ids, voters := k.otherVoters(t.raft)
 	ctx, cancel := context.WithTimeout(t.ctx, clockFirst)
 	defer cancel()
-	type answer struct {
+	type response struct {
 		clock.Reading
 		at time.Time
 	}
-	answers, got := make(chan answer, len(ids)), []answer{}
+	responses, got := make(chan response, len(ids)), []response{}
 	for _, id := range ids {
 		k.life.wg.Go(func() {
 			if r, err := k.ask(ctx, id); err == nil {
-				answers <- answer{r, time.Now()}
+				responses <- response{r, time.Now()}
 			}
 		})
 	}
 	measured, precise := k.Clock.Reading().Basis == clock.Measured, false
 	for soon := time.After(clockWait); len(got) < len(ids) && !precise && ctx.Err() == nil && (soon != nil || !measured && len(got)+1 <= voters/2); {
 		select {
-		case a := <-answers:
+		case a := <-responses:
 			got = append(got, a)
 			measured = measured || a.Basis == clock.Measured
 			precise = a.Precise()

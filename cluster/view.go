@@ -17,7 +17,7 @@ type view struct {
 	replica *replica.Replica
 	current atomic.Pointer[raftInstance] // nil while Raft is not running
 	reports reportTable
-	changed loop.Signal // fires when leadership, members or the lease change
+	changed loop.Signal // fires when leadership, members or the owner lease change
 	applied loop.Signal // fires when the state machine advances
 	st      struct {
 		sync.Mutex

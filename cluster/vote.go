@@ -40,12 +40,12 @@ type voteGuard struct {
 
 	warnAhead sync.Once
 	mu        sync.Mutex
-	barrier   replica.Position       // the entry that ends the doubt; zero until the leader has answered
+	barrier   replica.Position       // the entry that ends the doubt; zero until the leader has responded
 	voters    map[string]voterReport // collected while there is no leader
 	alarmed   bool                   // this node has joined an election despite its doubt
 }
 
-// logState is a node's answer to a node in doubt.
+// logState is a node's response to a node in doubt.
 type logState struct {
 	Voter    string           `json:"voter,omitempty"` // its voter id, unless that is its name
 	Started  bool             `json:"started"`         // its Raft runs, so its repair is over
@@ -87,12 +87,12 @@ func (v *voteGuard) mayVote(candidate replica.Position) error {
 
 // mayStand reports whether this node may ask for votes, which includes a vote for itself.
 func (v *voteGuard) mayStand() bool {
-	end, _ := v.replica.LogEnd() // only lastResort uses it, and refuses if the log is unreadable
+	end, _ := v.replica.LogEnd() // only lastResort uses it, and denies the vote if the log is unreadable
 	return v.mayVote(end) == nil
 }
 
 // lastResort is the exception for a node in doubt. It may vote if the voters without doubt are no majority, all
-// voters have answered, and none has a better log than the candidate. The candidate then holds every entry that
+// voters have responded, and none has a better log than the candidate. The candidate then holds every entry that
 // survives anywhere, so waiting would bring nothing back.
 func (v *voteGuard) lastResort(candidate replica.Position) error {
 	if own, err := v.replica.LogEnd(); err != nil || own.After(candidate) {

@@ -70,11 +70,11 @@ func TestANodeAnswersForRaftOnlyWhatItsDoubtOrItsDurableLogDecides(t *testing.T)
 		own.replica.Log = hraft.NewLogStore(&halfDurable{memLog: b.log, end: 49})
 		c := &Cluster{base: &own, votes: &voteGuard{base: &own}}
 		filter := func(request any) *raft.RPCResponse {
-			answer := make(chan raft.RPCResponse, 1)
-			if !c.filterRPC(raft.RPC{Command: request, RespChan: answer}) {
+			response := make(chan raft.RPCResponse, 1)
+			if !c.filterRPC(raft.RPC{Command: request, RespChan: response}) {
 				return nil
 			}
-			return new(<-answer)
+			return new(<-response)
 		}
 		install := func(term, label, labelTerm uint64) *raft.RPCResponse {
 			return filter(&raft.InstallSnapshotRequest{Term: term, LastLogIndex: label, LastLogTerm: labelTerm})

@@ -15,7 +15,7 @@ import (
 
 // The overflow policies of a full volume.
 const (
-	// Block rejects a channel's new records, so its emitter is held and nothing is lost. MaxAge affects only metrics.
+	// Block rejects a channel's new records, so its emitter is blocked and nothing is lost. MaxAge affects only metrics.
 	Block = "block"
 	// DropOldest deletes the oldest records of the channel that holds most, after passing them to Config.Discard.
 	DropOldest = "drop_oldest"

@@ -56,11 +56,11 @@ func TestFilesSealedByAgeAreMergedBeforeTheyUseUpMaxFiles(t *testing.T) {
 func TestDropOldestReportsEachRecordBeforeDroppingIt(t *testing.T) {
 	fsys := memfs.New()
 	var dropped []string
-	refuse := false
+	reject := false
 	v := open(t, fsys, func(c *Config) {
 		c.SegmentBytes, c.MaxFiles, c.Overflow = 2500, 3, DropOldest
 		c.Discard = func(_ context.Context, drops []Drop) error {
-			if refuse {
+			if reject {
 				return errors.New("no quorum")
 			}
 			for _, d := range drops {
@@ -82,7 +82,7 @@ func TestDropOldestReportsEachRecordBeforeDroppingIt(t *testing.T) {
 	for i, id := range dropped {
 		require.Equal(t, record(i+1).ID, id, "the oldest go")
 	}
-	refuse = true
+	reject = true
 	var err error
 	for err == nil {
 		n++
@@ -90,7 +90,7 @@ func TestDropOldestReportsEachRecordBeforeDroppingIt(t *testing.T) {
 	}
 	require.ErrorContains(t, err, "no quorum")
 	require.Equal(t, n-1, held()+len(dropped), "without a committed discard nothing goes")
-	refuse = false
+	reject = false
 	require.NoError(t, v.Append(t.Context(), records(n, n)))
 	require.Equal(t, n, held()+len(dropped))
 	_, err = Open("/other", Config{NodeID: "n1", FS: fsys, Overflow: DropOldest})

@@ -32,9 +32,9 @@ func newIndex() index { return index{at: map[uint64]indexEntry{}} }
 func hashID(id []byte) uint64 { return xxhash.Sum64(id) }
 
 // put notes the record as the latest of its id, and returns the number of the file that held the one before.
-func (x *index) put(h uint64, p indexEntry) (before uint64, repeat bool) {
-	old, repeat := x.at[h]
-	if repeat {
+func (x *index) put(h uint64, p indexEntry) (before uint64, duplicate bool) {
+	old, duplicate := x.at[h]
+	if duplicate {
 		x.sub(old)
 	}
 	x.at[h] = p
@@ -43,7 +43,7 @@ func (x *index) put(h uint64, p indexEntry) (before uint64, repeat bool) {
 	} else {
 		x.dead++
 	}
-	return old.number(), repeat
+	return old.number(), duplicate
 }
 
 func (x *index) sub(p indexEntry) {

@@ -12,7 +12,8 @@ type Stats struct {
 	OldestDead, OldestPoisoned time.Time // zero when there is none
 	Bytes                      int64
 	SealedFiles                int
-	// Full is true while the volume is Refusing, or would refuse a record of usual size from its largest holder.
+	// Full is true while the volume is Rejecting, or would reject a record of usual size from the channel that uses the most
+	// space.
 	Full bool
 }
 
@@ -32,7 +33,7 @@ func (v *Volume) Stats() (Stats, error) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
 		st.OldestPoisoned = oldest(st.OldestPoisoned, s.oldestPoisoned)
 	}
-	st.Full = v.refusing() || v.cfg.Overflow == Block && v.room(v.largest("", 0), 4<<10) != nil
+	st.Full = v.rejecting() || v.cfg.Overflow == Block && v.checkSpace(v.largest("", 0), 4<<10) != nil
 	return st, nil
 }
 

@@ -23,7 +23,7 @@ const (
 
 // Record is the stored form of a dead letter or poison delivery.
 type Record struct {
-	// ID is set by the caller, and must be the same for a delivery on every node and every repeat.
+	// ID is set by the caller, and must be the same for a delivery on every node and every retry.
 	ID    string
 	State State
 	// At is deadLetteredAt of a dead letter and poisonedAt of a poison record.

@@ -42,7 +42,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 		if p, ok := v.index.at[hashID([]byte(changes[i].ID))]; ok {
 			byFile[p.number()] = true
 			if changes[i].Resolved {
-				v.addFilesWithRepeats(byFile)
+				v.addFilesWithDuplicates(byFile)
 			}
 		}
 	}
@@ -87,8 +87,8 @@ type edit struct {
 	change func(*Record)
 }
 
-// addFilesWithRepeats adds the files that contain superseded records.
-func (v *Volume) addFilesWithRepeats(files map[uint64]bool) {
+// addFilesWithDuplicates adds the files that contain superseded records.
+func (v *Volume) addFilesWithDuplicates(files map[uint64]bool) {
 	for i := range v.sealed {
 		if v.sealed[i].replaced > 0 {
 			files[v.sealed[i].number] = true
@@ -212,8 +212,8 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 	return v.replaceSealed(i, tmp, next, removed)
 }
 
-// changeLine applies a change to a record. If the result exceeds the channel's share, the record keeps its former list
-// of attempts, because a destination's answers would otherwise fill the room of other channels. grown is the growth of
+// changeLine applies a change to a record. If the result exceeds the channel's quota, the record keeps its former list
+// of attempts, because a destination's responses would otherwise fill the space of other channels. grown is the growth of
 // the file so far.
 func (v *Volume) changeLine(line []byte, change func(*Record), grown int64) ([]byte, error) {
 	r, err := ParseLine(line)

@@ -23,7 +23,7 @@ import (
 
 // Errors of a volume.
 var (
-	// ErrFull means that the volume is at its limit or the channel at its share, and nothing was written. To make room,
+	// ErrFull means that the volume is at its limit or the channel at its quota, and nothing was written. To free space,
 	// replay or discard records, or remove sealed files.
 	ErrFull = errors.New("dead-letter volume is full")
 	// ErrForeign: the directory is the volume of another node.
@@ -82,7 +82,7 @@ type Volume struct {
 	failing     error // the last write error, other than ErrFull
 	unopened    bool  // not opened yet; failing has the reason
 	closed      bool
-	refused     map[string]refusal // the last one of each channel, for refusalLasts
+	rejected    map[string]rejection // the last one of each channel, for rejectionLasts
 
 	dropMu     waitlock.Mutex // one drop at a time; taken before mu
 	nextExpiry time.Time      // earliest time of the next drop by max_age; guarded by dropMu
@@ -103,7 +103,7 @@ const (
 // If an existing volume is temporarily unusable (read-only, disk full, I/O error), Open still succeeds, so
 // that the node can vote and replicate. The volume is then Failing and empty until Probe opens it.
 func Open(dir string, cfg Config) (*Volume, error) {
-	v := &Volume{cfg: cfg.withDefaults(), dir: dir, next: 1, index: newIndex(), refused: map[string]refusal{}}
+	v := &Volume{cfg: cfg.withDefaults(), dir: dir, next: 1, index: newIndex(), rejected: map[string]rejection{}}
 	v.fs = v.cfg.FS
 	v.log = v.cfg.Logger.With("volume", dir)
 	v.metrics = newMetrics(v)
@@ -293,11 +293,11 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 		}
 		channel, n := records[0].Channel, int64(len(lines))
 		if v.cfg.Overflow != DropOldest || n > v.cfg.MaxBytes {
-			v.noteRefusal(channel, n)
+			v.noteRejection(channel, n)
 			return err
 		}
-		if err := v.makeRoom(ctx, channel, n); err != nil {
-			v.noteRefusal(channel, n)
+		if err := v.freeSpace(ctx, channel, n); err != nil {
+			v.noteRejection(channel, n)
 			return fmt.Errorf("append to dead-letter volume: %w", err)
 		}
 	}
@@ -341,9 +341,9 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 // count notes a record of the file with that number.
 func (v *Volume) count(s *segment, number uint64, r *Record) {
 	s.note(r.State, r.At)
-	before, repeat := v.index.put(hashID([]byte(r.ID)), newIndexEntry(number, r.State))
+	before, duplicate := v.index.put(hashID([]byte(r.ID)), newIndexEntry(number, r.State))
 	switch {
-	case !repeat:
+	case !duplicate:
 	case before == number:
 		s.replaced++
 	default:
@@ -368,7 +368,7 @@ func (v *Volume) append(channel string, lines []byte) error {
 	if err := v.checkActive(); err != nil {
 		return err
 	}
-	if err := v.room(channel, int64(len(lines))); err != nil {
+	if err := v.checkSpace(channel, int64(len(lines))); err != nil {
 		return err
 	}
 	fresh := v.file == nil

@@ -32,17 +32,17 @@ func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attri
 		return err
 	}
 	if reason := checkText(value); reason != "" {
-		return refuse(BadEvent, name, "%s", reason)
+		return reject(BadEvent, name, "%s", reason)
 	}
 	field, bit := e.core(name)
 	if field == nil {
 		return e.addExtension(name, value, kind)
 	}
 	if kind != ExtensionString {
-		return refuse(BadEvent, name, "must be a string")
+		return reject(BadEvent, name, "must be a string")
 	}
 	if !seen.add(bit) {
-		return refuse(BadEvent, name, "given more than once")
+		return reject(BadEvent, name, "given more than once")
 	}
 	*field = value
 	return nil
@@ -97,11 +97,11 @@ func (e *Event) core(name string) (*string, attributeSet) {
 // addExtension keeps the extensions sorted by name.
 func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 	if reason := checkName(name); reason != "" {
-		return refuse(BadEvent, shown(name), "%s", reason)
+		return reject(BadEvent, shown(name), "%s", reason)
 	}
 	at, found := slices.BinarySearchFunc(e.Extensions, name, func(x Extension, n string) int { return strings.Compare(x.Name, n) })
 	if found {
-		return refuse(BadEvent, name, "given more than once")
+		return reject(BadEvent, name, "given more than once")
 	}
 	if n := len(e.Extensions); n >= maxStoredExtensions || n >= MaxExtensions && !isOwn(name) && e.producers() >= MaxExtensions {
 		return tooLarge(MaxExtensions, "more than %d extension attributes", MaxExtensions)
@@ -180,13 +180,13 @@ func checkText(value string) string {
 func (e *Event) checkAttributes() *Error {
 	switch {
 	case e.ID == "":
-		return refuse(BadEvent, "id", "is required and must not be empty")
+		return reject(BadEvent, "id", "is required and must not be empty")
 	case e.Source == "":
-		return refuse(BadEvent, "source", "is required and must not be empty")
+		return reject(BadEvent, "source", "is required and must not be empty")
 	case e.Type == "":
-		return refuse(BadEvent, "type", "is required and must not be empty")
+		return reject(BadEvent, "type", "is required and must not be empty")
 	case e.Time != "" && !validTime(e.Time):
-		return refuse(BadEvent, "time", "%q is not an RFC 3339 time such as 2018-04-05T17:31:00Z", shown(e.Time))
+		return reject(BadEvent, "time", "%q is not an RFC 3339 time such as 2018-04-05T17:31:00Z", shown(e.Time))
 	}
 	return nil
 }

@@ -63,9 +63,9 @@ func workOf(body io.Reader) func(n int) error {
 // readBody reads and decompresses a body. It stops one byte past limit, which defeats decompression bombs. It
 // decompresses only after the upload is complete, so slow clients do not hold a decoder.
 func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, error) {
-	encoding, refused := contentEncoding(h)
-	if refused != nil {
-		return nil, refused
+	encoding, rejected := contentEncoding(h)
+	if rejected != nil {
+		return nil, rejected
 	}
 	over := overLimit(what, limit)
 	most := limit
@@ -101,10 +101,10 @@ func ReadRaw(body io.Reader, lim Limits) ([]byte, error) {
 // Decompress undoes the Content-Encoding of wire, which ReadRaw has read from body. It returns wire itself if there is
 // no encoding. Errors are as for ParseHTTP.
 func Decompress(h http.Header, wire []byte, body io.Reader, lim Limits) ([]byte, error) {
-	encoding, refused := contentEncoding(h)
+	encoding, rejected := contentEncoding(h)
 	switch {
-	case refused != nil:
-		return nil, refused
+	case rejected != nil:
+		return nil, rejected
 	case encoding == "":
 		return wire, nil
 	}
@@ -155,13 +155,13 @@ func inflate(encoding string, wire []byte, limit int, over func() error, grow gr
 }
 
 func inflateTo(encoding string, wire []byte, limit, window int, over func() error, grow growFunc, work func(int) error) ([]byte, error) {
-	var noRoom error
+	var noSpace error
 	in, done, err := decoder(encoding, bytes.NewReader(wire), window)
 	if err == nil {
 		var b []byte
 		b, err = bodyBuffer{limit: limit, hint: 4 * len(wire), first: maxHint, grow: func(b []byte, size int) ([]byte, error) {
-			b, noRoom = grow(b, size)
-			return b, noRoom
+			b, noSpace = grow(b, size)
+			return b, noSpace
 		}}.read(inParts{in, work})
 		done()
 		if err == nil {
@@ -171,12 +171,12 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 	switch {
 	case errors.Is(err, errLimit):
 		return nil, over()
-	case noRoom != nil:
-		return nil, noRoom
+	case noSpace != nil:
+		return nil, noSpace
 	case errors.Is(err, zstd.ErrWindowSizeExceeded):
 		return nil, tooLarge(maxWindow, "the zstd window is larger than the limit of %d bytes", maxWindow)
 	}
-	return nil, refuse(BadEvent, "", "the body is not a valid %s stream: %v", encoding, err)
+	return nil, reject(BadEvent, "", "the body is not a valid %s stream: %v", encoding, err)
 }
 
 // workPart is the number of bytes between two calls of Work(0).
@@ -222,7 +222,7 @@ func contentEncoding(h http.Header) (string, *Error) {
 	case "zstd":
 		return "zstd", nil
 	}
-	return "", refuse(UnsupportedEncoding, "Content-Encoding", "%q is not supported; send gzip, zstd or identity, one of them", shown(raw))
+	return "", reject(UnsupportedEncoding, "Content-Encoding", "%q is not supported; send gzip, zstd or identity, one of them", shown(raw))
 }
 
 var errLimit = errors.New("limit exceeded")

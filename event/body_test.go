@@ -86,7 +86,7 @@ func TestCompressionBombStopsAtTheLimit(t *testing.T) {
 			src := &counting{r: bytes.NewReader(bomb)}
 			_, err := ParseHTTP(header("Content-Type", contentType, "Content-Encoding", encoding), src, Limits{}, testDefaults, counter())
 			runtime.ReadMemStats(&after)
-			e := requireRefused(t, err, TooLarge, encoding)
+			e := requireRejected(t, err, TooLarge, encoding)
 			require.Contains(t, []int64{DefaultBodyBytes, DefaultEventBytes}, e.Limit)
 			require.Contains(t, e.Reason, "after decompression")
 			require.LessOrEqual(t, src.n, DefaultBodyBytes+compressedSlack, "%s: on the wire it is bounded as any body", encoding)
@@ -108,18 +108,18 @@ func TestBadStreamsAre400AndUnknownEncodings415(t *testing.T) {
 				continue // an empty zstd stream is an empty body
 			}
 			_, err := parse(t, header("Content-Type", "application/x-ndjson", "Content-Encoding", encoding), b)
-			require.Contains(t, requireRefused(t, err, BadEvent, encoding, name).Reason, "not a valid "+encoding+" stream", name)
+			require.Contains(t, requireRejected(t, err, BadEvent, encoding, name).Reason, "not a valid "+encoding+" stream", name)
 		}
 	}
 	for _, encoding := range []string{"br", "deflate", "gzip, gzip", "gzip,zstd", "compress", "aes128gcm", "gzip;q=1"} {
 		_, err := parse(t, header("Content-Type", "application/x-ndjson", "Content-Encoding", encoding), body)
-		requireRefused(t, err, UnsupportedEncoding, encoding)
+		requireRejected(t, err, UnsupportedEncoding, encoding)
 	}
 	h := header("Content-Type", "application/x-ndjson", "Content-Encoding", "gzip", "Content-Encoding", "gzip")
 	_, err := parse(t, h, gzipped(t, gzipped(t, body)))
-	requireRefused(t, err, UnsupportedEncoding)
+	requireRejected(t, err, UnsupportedEncoding)
 	_, err = parse(t, header("Content-Type", "application/x-ndjson", "Content-Encoding", "gzip"), gzipped(t, gzipped(t, body)))
-	requireRefused(t, err, BadEvent, "the inner stream is no JSON, and is not unwrapped")
+	requireRejected(t, err, BadEvent, "the inner stream is no JSON, and is not unwrapped")
 }
 
 // A stream that decompresses to nothing for ever must not be read for ever.
@@ -129,7 +129,7 @@ func TestEndlessEmptyStreamsAreBounded(t *testing.T) {
 	for encoding, unit := range map[string][]byte{"gzip": empty, "zstd": skippable} {
 		src := &counting{r: &endless{unit: unit}}
 		_, err := ParseHTTP(header("Content-Type", "application/x-ndjson", "Content-Encoding", encoding), src, Limits{}, testDefaults, counter())
-		requireRefused(t, err, TooLarge, encoding)
+		requireRejected(t, err, TooLarge, encoding)
 		require.LessOrEqual(t, src.n, DefaultBodyBytes+compressedSlack)
 	}
 }
@@ -153,7 +153,7 @@ func (e *endless) Read(p []byte) (int, error) {
 func TestZstdWindowIsBounded(t *testing.T) {
 	frame := []byte{0x28, 0xB5, 0x2F, 0xFD, 0x00, 21 << 3, 0x01, 0x00, 0x00} // window 2^31, one empty last block
 	_, err := parse(t, header("Content-Type", "application/json", "Content-Encoding", "zstd"), frame)
-	require.Equal(t, int64(maxWindow), requireRefused(t, err, TooLarge).Limit)
+	require.Equal(t, int64(maxWindow), requireRejected(t, err, TooLarge).Limit)
 }
 
 // A body over the limit is refused early, by its Content-Length or as soon as it passes the limit. A body
@@ -164,7 +164,7 @@ func TestBodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	under := bytes.Repeat(line, (2<<20)/len(line))
 	h := header("Content-Type", "application/x-ndjson")
 	events, err := ParseHTTP(h, bytes.NewReader(under), limits, testDefaults, counter())
-	requireRefused(t, err, TooLarge, "more events than the highest limit")
+	requireRejected(t, err, TooLarge, "more events than the highest limit")
 	require.Nil(t, events)
 
 	wide := bytes.Repeat([]byte(`{"pad":"`+strings.Repeat("x", 198)+"\"}\n"), 10_000) // 209 bytes each
@@ -175,16 +175,16 @@ func TestBodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 
 	src := &counting{r: &endless{unit: line}}
 	_, err = ParseHTTP(h, src, limits, testDefaults, counter())
-	require.Equal(t, int64(2<<20), requireRefused(t, err, TooLarge).Limit)
+	require.Equal(t, int64(2<<20), requireRejected(t, err, TooLarge).Limit)
 	require.LessOrEqual(t, src.n, 2<<20+1)
 
 	src = &counting{r: &endless{unit: line}}
 	_, err = ParseHTTP(header("Content-Type", "application/x-ndjson", "Content-Length", "314572800"), src, limits, testDefaults, counter())
-	requireRefused(t, err, TooLarge)
+	requireRejected(t, err, TooLarge)
 	require.Zero(t, src.n, "rejected before a byte was read")
 
 	_, err = ParseHTTP(h, http.MaxBytesReader(nil, io.NopCloser(bytes.NewReader(under)), 100), limits, testDefaults, counter())
-	requireRefused(t, err, TooLarge)
+	requireRejected(t, err, TooLarge)
 }
 
 // Only the event size limits a line. A longer line is refused with its position, and the data after a line is
@@ -203,7 +203,7 @@ func TestLongLinesAreTakenWhole(t *testing.T) {
 			}
 			events, err := parse(t, header("Content-Type", "application/x-ndjson", "Content-Encoding", encoding), body)
 			if size > 1<<20 {
-				e := requireRefused(t, err, TooLarge)
+				e := requireRejected(t, err, TooLarge)
 				require.Equal(t, []any{2, 3, 1, int64(16), int64(1 << 20)}, []any{e.Ordinal, e.Line, e.Column, e.Byte, e.Limit})
 				continue
 			}
@@ -231,13 +231,13 @@ func TestEventLimitHoldsInEachMode(t *testing.T) {
 		{header("ce-specversion", "1.0", "ce-id", "1", "ce-source", "s", "ce-type", "t"), big},
 	} {
 		_, err := ParseHTTP(c.h, strings.NewReader(c.body), limits, testDefaults, counter())
-		require.Equal(t, int64(100), requireRefused(t, err, TooLarge, c.body).Limit)
+		require.Equal(t, int64(100), requireRejected(t, err, TooLarge, c.body).Limit)
 	}
 	_, err := ParseHTTP(header("Content-Type", "application/x-ndjson"), strings.NewReader("1\n2\n3"), limits, testDefaults, counter())
-	require.Equal(t, int64(2), requireRefused(t, err, TooLarge).Limit)
+	require.Equal(t, int64(2), requireRejected(t, err, TooLarge).Limit)
 	request := "[" + attributes + "}," + attributes + "}," + attributes + "}]"
 	_, err = ParseHTTP(header("Content-Type", "application/cloudevents-batch+json"), strings.NewReader(request), limits, testDefaults, counter())
-	require.Equal(t, int64(2), requireRefused(t, err, TooLarge).Limit)
+	require.Equal(t, int64(2), requireRejected(t, err, TooLarge).Limit)
 }
 
 // A body that comes in pieces of any size is the same body.

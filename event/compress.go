@@ -30,11 +30,11 @@ func compress(scratch *buffer, payload []byte) (stored []byte, compressed bool) 
 	if n := s2.MaxEncodedLen(len(payload)); cap(scratch.b) < n {
 		scratch.b = make([]byte, n)
 	}
-	room := scratch.b[:cap(scratch.b)]
-	if len(payload) >= sampledFrom && dense(room, payload) {
+	space := scratch.b[:cap(scratch.b)]
+	if len(payload) >= sampledFrom && dense(space, payload) {
 		return payload, false
 	}
-	out := s2.Encode(room, payload)
+	out := s2.Encode(space, payload)
 	if !worth(len(out), len(payload)) {
 		return payload, false
 	}
@@ -45,9 +45,9 @@ func worth(stored, payload int) bool { return stored <= payload-payload/16 }
 
 // dense reports whether samples from the start, middle and end of payload are all incompressible. It misses
 // repetitions that are further apart than one sample.
-func dense(room, payload []byte) bool {
+func dense(space, payload []byte) bool {
 	for _, at := range []int{0, (len(payload) - sampleBytes) / 2, len(payload) - sampleBytes} {
-		if worth(len(s2.Encode(room, payload[at:at+sampleBytes])), sampleBytes) {
+		if worth(len(s2.Encode(space, payload[at:at+sampleBytes])), sampleBytes) {
 			return false
 		}
 	}
@@ -76,7 +76,7 @@ var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
 type buffer struct{ b []byte }
 
-// getBuffer returns an empty buffer with room for n bytes.
+// getBuffer returns an empty buffer with space for n bytes.
 func getBuffer(n int) *buffer {
 	x := buffers.Get().(*buffer)
 	if cap(x.b) < n {

@@ -11,7 +11,7 @@ import (
 // ErrorKind determines the HTTP status of a rejected request.
 type ErrorKind uint8
 
-// The kinds of refusal.
+// The kinds of rejection.
 const (
 	// BadEvent: an event, or the body around it, is malformed (400).
 	BadEvent ErrorKind = iota + 1
@@ -76,14 +76,14 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// refuse returns an Error without a location.
-func refuse(kind ErrorKind, field, format string, args ...any) *Error {
+// reject returns an Error without a location.
+func reject(kind ErrorKind, field, format string, args ...any) *Error {
 	return &Error{Kind: kind, Ordinal: NoOrdinal, Byte: NoByte, Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
 // tooLarge returns an Error for an exceeded limit.
 func tooLarge(limit int, format string, args ...any) *Error {
-	e := refuse(TooLarge, "", format, args...)
+	e := reject(TooLarge, "", format, args...)
 	e.Limit = int64(limit)
 	return e
 }

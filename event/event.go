@@ -25,7 +25,7 @@ type Event struct {
 	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not
 	// deduplicated.
 	ServerID bool
-	// ServerTime is true when the receiving node set Time. The content hash then ignores Time, so that a repeated
+	// ServerTime is true when the receiving node set Time. The content hash then ignores Time, so that a retried
 	// request is no conflict. The log does not store this field.
 	ServerTime bool
 }

@@ -15,7 +15,7 @@ func TestOwnCorpus(t *testing.T) {
 	for name, b := range files(t, filepath.Join("testdata", "corpus"), "*.json") {
 		events, err := parse(t, header("Content-Type", "application/json"), b)
 		if name[0] == 'n' {
-			require.Positive(t, requireRefused(t, err, BadEvent, name).Line, name)
+			require.Positive(t, requireRejected(t, err, BadEvent, name).Line, name)
 			continue
 		}
 		require.NoError(t, err, name)
@@ -91,7 +91,7 @@ func TestInvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
 				requireKept(t, []byte(line), &events[at], name)
 				continue
 			}
-			e := requireRefused(t, err, BadEvent, name)
+			e := requireRejected(t, err, BadEvent, name)
 			require.Nil(t, events)
 			require.Equal(t, strings.Count(with.before, "\n"), e.Ordinal, name)
 			require.Equal(t, strings.Count(with.before, "\n")+1, e.Line, name)
@@ -138,13 +138,13 @@ func TestByteOrderMarksAndRepeatedKeys(t *testing.T) {
 		"application/json": "1", "application/x-ndjson": "1\n2\n", structuredType: one, "application/cloudevents-batch+json": "[" + one + "]",
 	} {
 		_, err := parse(t, header("Content-Type", contentType), []byte(bom+body))
-		e := requireRefused(t, err, BadEvent, contentType)
+		e := requireRejected(t, err, BadEvent, contentType)
 		require.Equal(t, []any{1, 1, int64(0)}, []any{e.Line, e.Column, e.Byte}, contentType)
 		require.Contains(t, e.Reason, "byte order mark", contentType)
 	}
 	attributes := []string{"ce-specversion", "1.0", "ce-id", "1", "ce-source", "s", "ce-type", "t"}
 	_, err := parse(t, header(append(attributes, "Content-Type", "application/json")...), []byte(bom+"1"))
-	require.Contains(t, requireRefused(t, err, BadEvent).Reason, "byte order mark")
+	require.Contains(t, requireRejected(t, err, BadEvent).Reason, "byte order mark")
 	events, err := parse(t, header(append(attributes, "Content-Type", "text/plain")...), []byte(bom+"1"))
 	require.NoError(t, err)
 	require.Equal(t, bom+"1", string(events[0].Data), "in data that is no JSON it is data")
@@ -159,10 +159,10 @@ func TestByteOrderMarksAndRepeatedKeys(t *testing.T) {
 	}
 	for _, key := range []string{"id", "source", "type", "specversion", "data", "\\u0069d"} {
 		_, err := parse(t, header("Content-Type", structuredType), []byte(strings.Replace(one, "{", `{"`+key+`":"1",`, 1)))
-		require.Contains(t, requireRefused(t, err, BadEvent, key).Reason, "more than once", key)
+		require.Contains(t, requireRejected(t, err, BadEvent, key).Reason, "more than once", key)
 	}
 	for _, h := range [][]string{{"Idempotency-Key", "a", "Idempotency-Key", "a"}, {"Penstock-Type", "a", "Penstock-Type", "b"}} {
 		_, err := parse(t, header(append(h, "Content-Type", "application/json")...), []byte("1"))
-		require.Contains(t, requireRefused(t, err, BadEvent).Reason, "more than once")
+		require.Contains(t, requireRejected(t, err, BadEvent).Reason, "more than once")
 	}
 }

@@ -38,7 +38,7 @@ func checkRecord(r Event, lim Limits) (Event, *Error) {
 	}
 	for _, x := range r.Extensions {
 		if x.Name == "specversion" {
-			return e, refuse(BadEvent, x.Name, "is not an extension")
+			return e, reject(BadEvent, x.Name, "is not an extension")
 		}
 		if err := e.setAttribute(x.Name, x.Value, x.Kind, &seen); err != nil {
 			return e, err
@@ -75,7 +75,7 @@ const octetStream = "application/octet-stream"
 const maxReason = 400
 
 // Invalid returns the event under which an unusable record is stored as poison. Its data is the record's raw bytes,
-// and ExtensionInvalid holds the reason. It keeps the id, source, type and order key of r, so that a repeated record
+// and ExtensionInvalid holds the reason. It keeps the id, source, type and order key of r, so that a duplicate record
 // is a duplicate. A hash replaces each of these that is not a valid attribute.
 func Invalid(r Event, reason string) Event {
 	quoted := strconv.Quote(fmt.Sprintf("%.*s", maxReason, reason))
@@ -96,7 +96,7 @@ func Invalid(r Event, reason string) Event {
 }
 
 // SetKey sets the order key, which may hold any bytes: a hash replaces a key that is not a valid attribute. An empty
-// key changes nothing. SetKey reports false if the event has no room for another extension. Copies of e are not
+// key changes nothing. SetKey reports false if the event has no space for another extension. Copies of e are not
 // affected.
 func (e *Event) SetKey(key string) bool {
 	if key == "" {
@@ -111,8 +111,8 @@ func (e *Event) SetType(value string) error {
 	if value == "" {
 		return errors.New("must not be empty")
 	}
-	if refused := e.setAttribute("type", value, ExtensionString, new(attributeSet)); refused != nil {
-		return errors.New(refused.Reason)
+	if rejected := e.setAttribute("type", value, ExtensionString, new(attributeSet)); rejected != nil {
+		return errors.New(rejected.Reason)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 // BinaryHeaders returns the headers of the event in binary mode: its attributes as ce-*, percent-encoded, and
 // Content-Type. The body is Data as it is.
 func (e *Event) BinaryHeaders() http.Header {
-	h := make(http.Header, 14+len(e.Extensions)) // with room for the sender's own headers
+	h := make(http.Header, 14+len(e.Extensions)) // with space for the sender's own headers
 	set := func(key, value string) {
 		if value != "" {
 			h[key] = []string{encodeHeader(value)}
@@ -108,7 +108,7 @@ func unhex(c byte) byte {
 // oneHeader decodes a header that may appear only once.
 func oneHeader(name string, values []string) (string, *Error) {
 	if len(values) != 1 {
-		return "", refuse(BadEvent, name, "given more than once")
+		return "", reject(BadEvent, name, "given more than once")
 	}
 	if len(values[0]) > 3*MaxAttributeBytes+2 { // percent-encoding triples at most
 		err := tooLarge(MaxAttributeBytes, "more than the limit of %d bytes for an attribute", MaxAttributeBytes)
@@ -117,7 +117,7 @@ func oneHeader(name string, values []string) (string, *Error) {
 	}
 	value := decodeHeader(values[0])
 	if !utf8.ValidString(value) {
-		return "", refuse(BadEvent, name, "is not valid UTF-8 after percent-decoding")
+		return "", reject(BadEvent, name, "is not valid UTF-8 after percent-decoding")
 	}
 	return value, nil
 }
@@ -142,7 +142,7 @@ func idempotencyKey(h http.Header) (string, *Error) {
 		return "", nil
 	}
 	if len(values) > 1 {
-		return "", refuse(BadEvent, name, "given more than once")
+		return "", reject(BadEvent, name, "given more than once")
 	}
 	key := strings.TrimSpace(values[0])
 	if len(key) >= 2 && key[0] == '"' && key[len(key)-1] == '"' {
@@ -150,14 +150,14 @@ func idempotencyKey(h http.Header) (string, *Error) {
 	}
 	switch {
 	case key == "":
-		return "", refuse(BadEvent, name, "is empty")
+		return "", reject(BadEvent, name, "is empty")
 	case len(key) > MaxIdempotencyKeyBytes:
 		err := tooLarge(MaxIdempotencyKeyBytes, "longer than the limit of %d bytes", MaxIdempotencyKeyBytes)
 		err.Field = name
 		return "", err
 	}
 	if reason := checkText(key); reason != "" {
-		return "", refuse(BadEvent, name, "%s", reason)
+		return "", reject(BadEvent, name, "%s", reason)
 	}
 	return key, nil
 }

@@ -29,9 +29,9 @@ import (
 // including its Allocator and Worker methods. The events' Data slices share one buffer.
 func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID func() string) ([]Event, error) {
 	lim = lim.WithDefaults()
-	m, contentType, refused := contentMode(h)
-	if refused != nil {
-		return nil, refused
+	m, contentType, rejected := contentMode(h)
+	if rejected != nil {
+		return nil, rejected
 	}
 	limit, what := lim.BodyBytes, "body"
 	oneEvent := m == modeBinary || m == modeStructured || m == modeJSON && def.Split == ""
@@ -48,18 +48,18 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 	var events []Event
 	switch m {
 	case modeBinary:
-		events, refused = parseBinary(h, contentType, b, lim)
+		events, rejected = parseBinary(h, contentType, b, lim)
 	case modeStructured:
-		events, refused = parseStructured(b, lim)
+		events, rejected = parseStructured(b, lim)
 	case modeBatch:
-		events, refused = parseBatch(b, lim, &pauses{work: workOf(body)})
+		events, rejected = parseBatch(b, lim, &pauses{work: workOf(body)})
 	default:
 		var w *wrapper
-		if w, refused = newWrapper(h, def, newID); refused != nil {
+		if w, rejected = newWrapper(h, def, newID); rejected != nil {
 			break
 		}
 		if oneEvent {
-			events, refused = w.whole(b, contentType, lim)
+			events, rejected = w.whole(b, contentType, lim)
 			break
 		}
 		if m == modeJSON {
@@ -71,8 +71,8 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 			return nil, err
 		}
 	}
-	if refused != nil {
-		return nil, refused
+	if rejected != nil {
+		return nil, rejected
 	}
 	for i := range events {
 		events[i].dropOwn()
@@ -99,7 +99,7 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 			specVersion = value
 			continue
 		case "datacontenttype":
-			return nil, refuse(BadEvent, header, "must not be sent in binary mode; use Content-Type").of(0)
+			return nil, reject(BadEvent, header, "must not be sent in binary mode; use Content-Type").of(0)
 		}
 		if err := e.setAttribute(name, value, ExtensionString, &seen); err != nil {
 			return nil, err.of(0)
@@ -129,12 +129,12 @@ func parseStructured(b []byte, lim Limits) ([]Event, *Error) {
 	}
 	if i = s.space(i); i < len(b) {
 		s.unexpected(i, "the end of the body")
-		return nil, s.refusal().of(0)
+		return nil, s.rejection().of(0)
 	}
 	return events, nil
 }
 
-// expectedEvents bounds the room that parseBatch allocates on a guess.
+// expectedEvents bounds the space that parseBatch allocates on a guess.
 const expectedEvents = 128
 
 func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
@@ -142,13 +142,13 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 	i := s.space(0)
 	if i >= len(b) || b[i] != '[' {
 		s.unexpected(i, "a JSON array of CloudEvents")
-		return nil, s.refusal()
+		return nil, s.rejection()
 	}
 	events := []Event{}
-	var refused *Error
+	var rejected *Error
 	i = s.array(i, 1, func(start int) int {
 		if len(events) >= lim.Events {
-			refused = tooLarge(lim.Events, "more than the limit of %d events in one request", lim.Events).at(b, start)
+			rejected = tooLarge(lim.Events, "more than the limit of %d events in one request", lim.Events).at(b, start)
 			return s.fail(start, "rejected")
 		}
 		events = append(events, Event{})
@@ -157,7 +157,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 			err = tooLarge(lim.EventBytes, "the event is larger than the limit of %d bytes", lim.EventBytes).at(b, start)
 		}
 		if err != nil {
-			refused = err.of(len(events) - 1)
+			rejected = err.of(len(events) - 1)
 			return s.fail(start, "rejected")
 		}
 		pause.after(end - start)
@@ -166,8 +166,8 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 		}
 		return end
 	})
-	if refused != nil {
-		return nil, refused
+	if rejected != nil {
+		return nil, rejected
 	}
 	if s.err == nil {
 		if i = s.space(i); i < len(b) {
@@ -175,7 +175,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 		}
 	}
 	if s.err != nil {
-		return nil, s.refusal().of(len(events))
+		return nil, s.rejection().of(len(events))
 	}
 	return events, nil
 }
@@ -203,7 +203,7 @@ func newWrapper(h http.Header, def Defaults, newID func() string) (*wrapper, *Er
 			value = a.ifAbsent
 		}
 		if value == "" {
-			return nil, refuse(BadEvent, a.name, "is required: neither the request nor the channel names one")
+			return nil, reject(BadEvent, a.name, "is required: neither the request nor the channel names one")
 		}
 		if err := w.base.setAttribute(a.name, value, ExtensionString, &seen); err != nil {
 			err.Field = header
@@ -239,7 +239,7 @@ func (w *wrapper) wrap(data []byte, contentType string, ordinal int) Event {
 // whole wraps the entire body as one event, including surrounding white space.
 func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Error) {
 	if bad := checkJSON(b, lim.Depth); bad != nil {
-		return nil, refuse(BadEvent, "", "%s", bad.reason).at(b, bad.at).of(0)
+		return nil, reject(BadEvent, "", "%s", bad.reason).at(b, bad.at).of(0)
 	}
 	return []Event{w.wrap(b, contentType, 0)}, nil
 }
@@ -273,8 +273,8 @@ func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, e
 			if m == modeText { // its white space is data
 				from, to = start, withoutCR(b, end)
 			}
-			if refused := lim.roomFor(ordinal+1, copied); refused != nil {
-				return nil, refused.at(b, from)
+			if rejected := lim.spaceFor(ordinal+1, copied); rejected != nil {
+				return nil, rejected.at(b, from)
 			}
 			if to-from > lim.EventBytes {
 				return nil, tooLarge(lim.EventBytes, "the line is larger than the limit of %d bytes for an event", lim.EventBytes).
@@ -284,7 +284,7 @@ func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, e
 			if m == modeText {
 				events = append(events, w.textLine(line, ordinal))
 			} else if bad := checkJSON(line, lim.Depth); bad != nil {
-				return nil, refuse(BadEvent, "", "%s", bad.reason).at(b, from+bad.at).of(ordinal)
+				return nil, reject(BadEvent, "", "%s", bad.reason).at(b, from+bad.at).of(ordinal)
 			} else {
 				events = append(events, w.wrap(line, "application/json", ordinal))
 			}
@@ -292,7 +292,7 @@ func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, e
 		pause.after(to - from + 1)
 		start = end + 1
 	}
-	if len(events) < most/2 { // free the room of blank lines
+	if len(events) < most/2 { // free the space of blank lines
 		events = append([]Event{}, events...)
 	}
 	return events, nil

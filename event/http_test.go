@@ -33,7 +33,7 @@ func parse(t testing.TB, h http.Header, body []byte) ([]Event, error) {
 	return ParseHTTP(h, bytes.NewReader(body), Limits{}, testDefaults, counter())
 }
 
-func requireRefused(t testing.TB, err error, kind ErrorKind, about ...any) *Error {
+func requireRejected(t testing.TB, err error, kind ErrorKind, about ...any) *Error {
 	t.Helper()
 	var e *Error
 	require.ErrorAs(t, err, &e, about...)
@@ -159,7 +159,7 @@ func TestStructuredRefusals(t *testing.T) {
 		{"\xef\xbb\xbf{" + ok + "}", "", "byte order mark"},
 	} {
 		_, err := parse(t, header("Content-Type", structuredType), []byte(c.body))
-		e := requireRefused(t, err, BadEvent, c.body)
+		e := requireRejected(t, err, BadEvent, c.body)
 		require.Equal(t, 0, e.Ordinal, c.body)
 		require.Equal(t, c.field, e.Field, c.body)
 		require.Contains(t, e.Reason, c.reason, c.body)
@@ -180,7 +180,7 @@ func TestBatchModeIsAllOrNothing(t *testing.T) {
 	require.NotNil(t, events)
 
 	events, err = parse(t, h, []byte("["+one+",\n  "+`{"specversion":"1.0","id":"2","source":"s","type":"t","time":"x"}]`))
-	e := requireRefused(t, err, BadEvent)
+	e := requireRejected(t, err, BadEvent)
 	require.Nil(t, events)
 	require.Equal(t, 1, e.Ordinal)
 	require.Equal(t, 2, e.Line)
@@ -189,7 +189,7 @@ func TestBatchModeIsAllOrNothing(t *testing.T) {
 
 	for _, body := range []string{``, `{}`, `[`, `[` + one, `[` + one + `,]`, `[` + one + `]]`, `[1]`} {
 		_, err = parse(t, h, []byte(body))
-		require.Positive(t, requireRefused(t, err, BadEvent, body).Line, body)
+		require.Positive(t, requireRejected(t, err, BadEvent, body).Line, body)
 	}
 }
 
@@ -205,7 +205,7 @@ func TestNDJSONWrapsEachLine(t *testing.T) {
 		}, events[i])
 	}
 	_, err = parse(t, h, []byte("1\n\n{\"ä\":1,}\n3"))
-	e := requireRefused(t, err, BadEvent)
+	e := requireRejected(t, err, BadEvent)
 	require.Equal(t, []any{1, 3, 8, int64(11)}, []any{e.Ordinal, e.Line, e.Column, e.Byte})
 	events, err = parse(t, h, []byte("\n\n"))
 	require.NoError(t, err)
@@ -257,7 +257,7 @@ func TestContentTypeDecidesTheMode(t *testing.T) {
 		{header("ce-specversion", "1.0", "ce-id", "1", "ce-source", "s"), BadEvent},
 	} {
 		_, err := parse(t, c.h, []byte("1"))
-		requireRefused(t, err, c.kind, "%v", c.h)
+		requireRejected(t, err, c.kind, "%v", c.h)
 	}
 }
 
@@ -290,9 +290,9 @@ func TestAttributesAreBounded(t *testing.T) {
 	_, err := parse(t, h, body(`"subject":"`+long+`"`))
 	require.NoError(t, err)
 	_, err = parse(t, h, body(`"subject":"`+long+`x"`))
-	require.Equal(t, int64(MaxAttributeBytes), requireRefused(t, err, TooLarge).Limit)
+	require.Equal(t, int64(MaxAttributeBytes), requireRejected(t, err, TooLarge).Limit)
 	_, err = parse(t, h, body(`"`+long+`":"x"`))
-	requireRefused(t, err, BadEvent)
+	requireRejected(t, err, BadEvent)
 	var many []string
 	for i := range MaxExtensions + 1 {
 		many = append(many, `"e`+strconv.Itoa(i)+`":1`)
@@ -300,7 +300,7 @@ func TestAttributesAreBounded(t *testing.T) {
 	_, err = parse(t, h, body(strings.Join(many[1:], ",")))
 	require.NoError(t, err)
 	_, err = parse(t, h, body(strings.Join(many, ",")))
-	requireRefused(t, err, TooLarge)
+	requireRejected(t, err, TooLarge)
 	own := `"penstockindex":5,"penstockordinal":0`
 	for _, shown := range []string{own + "," + strings.Join(many[1:], ","), strings.Join(many[1:], ",") + "," + own} {
 		e, err := ParseStructured(body(shown))
@@ -311,9 +311,9 @@ func TestAttributesAreBounded(t *testing.T) {
 		require.Len(t, events[0].Extensions, MaxExtensions)
 	}
 	_, err = parse(t, h, body(own+","+strings.Join(many, ",")))
-	requireRefused(t, err, TooLarge)
+	requireRejected(t, err, TooLarge)
 	_, err = parse(t, header("ce-specversion", "1.0", "ce-id", strings.Repeat("x", 20_000), "ce-source", "s", "ce-type", "t"), nil)
-	requireRefused(t, err, TooLarge)
+	requireRejected(t, err, TooLarge)
 }
 
 func TestTimesAreThoseOfRFC3339(t *testing.T) {

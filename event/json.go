@@ -9,13 +9,13 @@ import (
 
 // The scanner below accepts exactly the JSON texts of RFC 8259 that are valid UTF-8 and not nested deeper than asked, and
 // says at which byte anything else goes wrong. It never copies and never decodes: what it accepts is kept as it is, so
-// big integers, key order, repeated keys and escapes survive. Where the RFC leaves a choice, the rule is:
+// big integers, key order, duplicate keys and escapes survive. Where the RFC leaves a choice, the rule is:
 //
-//   - invalid UTF-8 is refused, at the first bad byte (overlong forms and encoded surrogates are invalid UTF-8);
+//   - invalid UTF-8 is rejected, at the first bad byte (overlong forms and encoded surrogates are invalid UTF-8);
 //   - a lone surrogate escape such as \ud800 is accepted and kept as written;
 //   - numbers have no limit of size or precision;
-//   - a repeated key is accepted and kept;
-//   - a byte order mark before the text is refused, and so is UTF-16.
+//   - a duplicate key is accepted and kept;
+//   - a byte order mark before the text is rejected, and so is UTF-16.
 //
 // FuzzJSON holds it against encoding/json.
 

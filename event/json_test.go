@@ -24,7 +24,7 @@ func TestJSONTestSuite(t *testing.T) {
 			require.Len(t, events, 1, name)
 			require.Equal(t, string(b), string(events[0].Data), name)
 		case 'n':
-			e := requireRefused(t, err, BadEvent, name)
+			e := requireRejected(t, err, BadEvent, name)
 			require.Equal(t, 0, e.Ordinal, name)
 			require.Positive(t, e.Line, name)
 			require.Positive(t, e.Column, name)

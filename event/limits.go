@@ -53,10 +53,10 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
-// roomFor refuses a request that would become more than the limit of events. Each event is stored with its own copy of
+// spaceFor rejects a request that would become more than the limit of events. Each event is stored with its own copy of
 // some attributes, of copied bytes. These copies have a limit too, because long headers could otherwise turn a body of
 // 20 KB into a request of 80 MB.
-func (l Limits) roomFor(events, copied int) *Error {
+func (l Limits) spaceFor(events, copied int) *Error {
 	if events > l.Events {
 		return tooLarge(l.Events, "more than the limit of %d events in one request", l.Events)
 	}

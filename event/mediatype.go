@@ -74,7 +74,7 @@ const accepted = "application/json, application/x-ndjson, text/plain, applicatio
 // ce-partitionkey alone do not select binary mode, because they also apply to plain JSON.
 func contentMode(h http.Header) (mode, string, *Error) {
 	if len(h["Content-Type"]) > 1 {
-		return 0, "", refuse(BadEvent, "Content-Type", "given more than once")
+		return 0, "", reject(BadEvent, "Content-Type", "given more than once")
 	}
 	raw := strings.TrimSpace(h.Get("Content-Type"))
 	binary := hasBinaryHeaders(h)
@@ -82,26 +82,26 @@ func contentMode(h http.Header) (mode, string, *Error) {
 		if binary {
 			return modeBinary, "", nil
 		}
-		return 0, "", refuse(UnsupportedType, "Content-Type", "is missing; send %s", accepted)
+		return 0, "", reject(UnsupportedType, "Content-Type", "is missing; send %s", accepted)
 	}
 	if len(raw) > MaxAttributeBytes || checkText(raw) != "" {
-		return 0, "", refuse(UnsupportedType, "Content-Type", "is not a valid media type")
+		return 0, "", reject(UnsupportedType, "Content-Type", "is not a valid media type")
 	}
 	media, err := parseMediaType(raw)
 	if err != nil {
-		return 0, "", refuse(UnsupportedType, "Content-Type", "%q is not a valid media type: %v", shown(raw), err)
+		return 0, "", reject(UnsupportedType, "Content-Type", "%q is not a valid media type: %v", shown(raw), err)
 	}
 	m := modeBinary
 	switch {
 	case strings.HasPrefix(media.name, "application/cloudevents-batch"):
 		m = modeBatch
 		if media.name != "application/cloudevents-batch+json" {
-			return 0, "", refuse(UnsupportedType, "Content-Type", "%q is not supported; the event format is +json", shown(media.name))
+			return 0, "", reject(UnsupportedType, "Content-Type", "%q is not supported; the event format is +json", shown(media.name))
 		}
 	case strings.HasPrefix(media.name, "application/cloudevents"):
 		m = modeStructured
 		if media.name != "application/cloudevents+json" {
-			return 0, "", refuse(UnsupportedType, "Content-Type", "%q is not supported; the event format is +json", shown(media.name))
+			return 0, "", reject(UnsupportedType, "Content-Type", "%q is not supported; the event format is +json", shown(media.name))
 		}
 	case binary:
 		return modeBinary, raw, nil
@@ -112,10 +112,10 @@ func contentMode(h http.Header) (mode, string, *Error) {
 	case media.name == "text/plain":
 		m = modeText
 	default:
-		return 0, "", refuse(UnsupportedType, "Content-Type", "%q is not supported; send %s", shown(media.name), accepted)
+		return 0, "", reject(UnsupportedType, "Content-Type", "%q is not supported; send %s", shown(media.name), accepted)
 	}
 	if !media.isUTF8() {
-		return 0, "", refuse(UnsupportedType, "Content-Type", "charset %q is not supported; send UTF-8", shown(media.charset))
+		return 0, "", reject(UnsupportedType, "Content-Type", "charset %q is not supported; send UTF-8", shown(media.charset))
 	}
 	return m, raw, nil
 }

@@ -17,7 +17,7 @@ type Position struct {
 	Ordinal uint32
 }
 
-// String returns INDEX.ORD, the form used in URLs, answers and on the command line.
+// String returns INDEX.ORD, the form used in URLs, responses and on the command line.
 func (p Position) String() string {
 	return strconv.FormatUint(p.Index, 10) + "." + strconv.FormatUint(uint64(p.Ordinal), 10)
 }

@@ -23,7 +23,7 @@ const (
 	ExtensionReplay = ExtensionQueue + "replay"
 )
 
-// maxStoredExtensions leaves room for a queue's extensions, so that every event can be copied.
+// maxStoredExtensions leaves space for a queue's extensions, so that every event can be copied.
 const maxStoredExtensions = MaxExtensions + 16
 
 // Addressee returns the only emitter that may get the event, or "" if the event is for all.

@@ -339,7 +339,7 @@ func TestLargeRequestsRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
 		events = append(events, events[0])
 	}
 	_, err = EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
-	require.Equal(t, int64(MaxPayloadBytes), requireRefused(t, err, TooLarge).Limit)
+	require.Equal(t, int64(MaxPayloadBytes), requireRejected(t, err, TooLarge).Limit)
 }
 
 func TestEncodeRefusesValuesBeyondTheFormatsLimits(t *testing.T) {
@@ -400,7 +400,7 @@ func FuzzParseHTTP(f *testing.F) {
 		events, err := ParseHTTP(h, bytes.NewReader(body), Limits{BodyBytes: 1 << 16, EventBytes: 1 << 15, Events: 100, Depth: 64}, testDefaults, counter())
 		if err != nil {
 			require.Nil(t, events)
-			requireRefused(t, err, err.(*Error).Kind)
+			requireRejected(t, err, err.(*Error).Kind)
 			return
 		}
 		for i := range events {

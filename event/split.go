@@ -13,8 +13,8 @@ const SplitRoot = "/"
 // element.
 func Split(body []byte, pointer string, copied int, lim Limits) (parts [][]byte, err error) {
 	s := splitter{pointer: pointer, copied: copied, lim: lim.WithDefaults(), pause: &pauses{work: workOf(nil)}}
-	if refused := s.split(body); refused != nil {
-		return nil, refused
+	if rejected := s.split(body); rejected != nil {
+		return nil, rejected
 	}
 	for _, p := range s.parts {
 		parts = append(parts, body[p.from:p.to:p.to])
@@ -25,8 +25,8 @@ func Split(body []byte, pointer string, copied int, lim Limits) (parts [][]byte,
 // elements wraps each element of the array at the pointer as an event.
 func (w *wrapper) elements(b []byte, pointer string, lim Limits, pause *pauses) ([]Event, error) {
 	s := splitter{pointer: pointer, copied: w.copied(), lim: lim, pause: pause}
-	if refused := s.split(b); refused != nil {
-		return nil, refused
+	if rejected := s.split(b); rejected != nil {
+		return nil, rejected
 	}
 	if err := w.payFor(len(s.parts), pause.work); err != nil {
 		return nil, err
@@ -49,9 +49,9 @@ type splitter struct {
 	lim     Limits
 	pause   *pauses
 
-	parts   []span
-	found   bool
-	refused *Error // more exact than scanner.err
+	parts    []span
+	found    bool
+	rejected *Error // more exact than scanner.err
 }
 
 type span struct{ from, to int }
@@ -70,12 +70,12 @@ func (s *splitter) split(b []byte) *Error {
 		s.unexpected(i, "the end of the body")
 	}
 	switch {
-	case s.refused != nil:
-		return s.refused
+	case s.rejected != nil:
+		return s.rejected
 	case s.err != nil:
-		return s.refusal()
+		return s.rejection()
 	case !s.found:
-		return refuse(BadEvent, "split", "the body has nothing at %s, where the channel expects an array", s.pointer)
+		return reject(BadEvent, "split", "the body has nothing at %s, where the channel expects an array", s.pointer)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (s *splitter) follow(i, depth int, path []string) int {
 		case name != path[0]:
 			return s.skip(at, depth-1)
 		case seen: // either choice would drop events
-			return s.stop(refuse(BadEvent, "split", "the key %q on the way to %s is given more than once", name, s.pointer).at(s.b, at))
+			return s.stop(reject(BadEvent, "split", "the key %q on the way to %s is given more than once", name, s.pointer).at(s.b, at))
 		}
 		seen = true
 		return s.follow(at, depth-1, path[1:])
@@ -115,15 +115,15 @@ func (s *splitter) follow(i, depth int, path []string) int {
 func (s *splitter) collect(i, depth int) int {
 	s.found = true
 	if !s.opens(i, '[') {
-		return s.stop(refuse(BadEvent, "split", "the channel expects an array at %s", s.pointer).at(s.b, i))
+		return s.stop(reject(BadEvent, "split", "the channel expects an array at %s", s.pointer).at(s.b, i))
 	}
 	return s.array(i, depth, func(at int) int {
-		if refused := s.lim.roomFor(len(s.parts)+1, s.copied); refused != nil {
-			return s.stop(refused.at(s.b, at))
+		if rejected := s.lim.spaceFor(len(s.parts)+1, s.copied); rejected != nil {
+			return s.stop(rejected.at(s.b, at))
 		}
 		end := s.skip(at, depth-1)
 		if s.err != nil {
-			return s.stop(s.refusal().of(len(s.parts)))
+			return s.stop(s.rejection().of(len(s.parts)))
 		}
 		s.parts = append(s.parts, span{at, end})
 		return end
@@ -139,7 +139,7 @@ func (s *splitter) skip(i, depth int) int {
 }
 
 // stop ends the scan with an error that already has its location.
-func (s *splitter) stop(refused *Error) int {
-	s.refused = refused
+func (s *splitter) stop(rejected *Error) int {
+	s.rejected = rejected
 	return s.fail(len(s.b), "rejected")
 }

@@ -61,7 +61,7 @@ func TestSplitSaysWhereABodyIsWrong(t *testing.T) {
 	} {
 		events, err := parseSplit(header("Content-Type", "application/json"), "/a", c.body, lim)
 		require.Empty(t, events)
-		require.ErrorContains(t, requireRefused(t, err, c.kind, c.body), c.want)
+		require.ErrorContains(t, requireRejected(t, err, c.kind, c.body), c.want)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestLongHeadersCannotInflateASplitBodyOrAText(t *testing.T) {
 		"application/json": "[" + strings.Repeat("1,", 5000) + "1]", "text/plain": strings.Repeat("1\n", 5000),
 	} {
 		_, err := parseSplit(header("Content-Type", contentType, "Penstock-Type", strings.Repeat("t", 4000)), "/", body, Limits{})
-		require.ErrorContains(t, requireRefused(t, err, TooLarge), "repeated for each event")
+		require.ErrorContains(t, requireRejected(t, err, TooLarge), "repeated for each event")
 	}
 }
 

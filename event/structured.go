@@ -18,14 +18,14 @@ func ParseStructured(b []byte) (Event, error) {
 	}
 	if i = s.space(i); i < len(b) {
 		s.unexpected(i, "the end of the text")
-		return Event{}, s.refusal()
+		return Event{}, s.rejection()
 	}
 	return e, nil
 }
 
-// refusal converts the scanner's error to an Error.
-func (s *scanner) refusal() *Error {
-	return refuse(BadEvent, "", "%s", s.err.reason).at(s.b, s.err.at)
+// rejection converts the scanner's error to an Error.
+func (s *scanner) rejection() *Error {
+	return reject(BadEvent, "", "%s", s.err.reason).at(s.b, s.err.at)
 }
 
 // member is one member of a structured event: where its value starts and ends in the text.
@@ -45,25 +45,25 @@ type envelope struct {
 func (s *scanner) structured(i int, e *Event) (int, *Error) {
 	if i >= len(s.b) || s.b[i] != '{' {
 		s.unexpected(i, "a CloudEvent, a JSON object")
-		return i, s.refusal()
+		return i, s.rejection()
 	}
 	var env envelope
-	var refused *Error
+	var rejected *Error
 	end := s.object(i, 1, func(key, keyEnd, value int) int {
 		behind := s.value(value, s.depth) // the envelope does not count towards the depth
 		if s.err != nil {
 			return behind
 		}
-		if refused = s.member(e, &env, key, keyEnd, value, behind); refused != nil {
+		if rejected = s.member(e, &env, key, keyEnd, value, behind); rejected != nil {
 			return s.fail(value, "rejected")
 		}
 		return behind
 	})
-	if refused != nil {
-		return i, refused
+	if rejected != nil {
+		return i, rejected
 	}
 	if s.err != nil {
-		return i, s.refusal()
+		return i, s.rejection()
 	}
 	if err := env.check(); err != nil {
 		return i, err.at(s.b, i)
@@ -81,12 +81,12 @@ func (s *scanner) structured(i int, e *Event) (int, *Error) {
 func (s *scanner) member(e *Event, env *envelope, key, keyEnd, start, end int) *Error {
 	name, ok := attributeText(s.b[key:keyEnd])
 	if !ok {
-		return refuse(BadEvent, "", "a lone surrogate in an attribute name").at(s.b, key)
+		return reject(BadEvent, "", "a lone surrogate in an attribute name").at(s.b, key)
 	}
 	if len(name) > MaxNameBytes {
-		return refuse(BadEvent, shown(name), "an attribute name must have at most 64 characters").at(s.b, key)
+		return reject(BadEvent, shown(name), "an attribute name must have at most 64 characters").at(s.b, key)
 	}
-	again := func() *Error { return refuse(BadEvent, name, "given more than once").at(s.b, key) }
+	again := func() *Error { return reject(BadEvent, name, "given more than once").at(s.b, key) }
 	switch name {
 	case "data":
 		if !env.seen.add(attrData) {
@@ -112,16 +112,16 @@ func (s *scanner) member(e *Event, env *envelope, key, keyEnd, start, end int) *
 			return again()
 		}
 		if kind != ExtensionString {
-			return refuse(BadEvent, name, "must be a string").at(s.b, start)
+			return reject(BadEvent, name, "must be a string").at(s.b, start)
 		}
 		env.specVersion = value
 	case null:
-		// Absent, but it counts as given: {"id": null, "id": "x"} repeats a key.
+		// Absent, but it counts as given: {"id": null, "id": "x"} has a duplicate key.
 		if _, bit := e.core(name); bit != 0 && !env.seen.add(bit) {
 			return again()
 		}
 		if reason := checkName(name); reason != "" {
-			return refuse(BadEvent, shown(name), "%s", reason).at(s.b, key)
+			return reject(BadEvent, shown(name), "%s", reason).at(s.b, key)
 		}
 	default:
 		if err := e.setAttribute(name, value, kind, &env.seen); err != nil {
@@ -138,7 +138,7 @@ func (s *scanner) attribute(start, end int) (value string, kind ExtensionKind, n
 	case '"':
 		value, ok := attributeText(raw)
 		if !ok {
-			return "", 0, false, refuse(BadEvent, "", "contains a lone surrogate")
+			return "", 0, false, reject(BadEvent, "", "contains a lone surrogate")
 		}
 		return value, ExtensionString, false, nil
 	case 't', 'f':
@@ -146,11 +146,11 @@ func (s *scanner) attribute(start, end int) (value string, kind ExtensionKind, n
 	case 'n':
 		return "", 0, true, nil
 	case '{', '[':
-		return "", 0, false, refuse(BadEvent, "", "an attribute must be a string, an integer or a boolean, not an object or array")
+		return "", 0, false, reject(BadEvent, "", "an attribute must be a string, an integer or a boolean, not an object or array")
 	}
 	n, parseErr := strconv.ParseInt(string(raw), 10, 64)
 	if parseErr != nil {
-		return "", 0, false, refuse(BadEvent, "", "%s is not a 64-bit integer; send it as a string", shown(string(raw)))
+		return "", 0, false, reject(BadEvent, "", "%s is not a 64-bit integer; send it as a string", shown(string(raw)))
 	}
 	return strconv.FormatInt(n, 10), ExtensionInteger, false, nil
 }
@@ -189,11 +189,11 @@ func attributeText(quoted []byte) (string, bool) {
 func (env *envelope) check() *Error {
 	switch {
 	case env.specVersion == "":
-		return refuse(BadEvent, "specversion", "is required and must be \"1.0\"")
+		return reject(BadEvent, "specversion", "is required and must be \"1.0\"")
 	case env.specVersion != "1.0":
-		return refuse(BadEvent, "specversion", "%q is not supported; use \"1.0\"", shown(env.specVersion))
+		return reject(BadEvent, "specversion", "%q is not supported; use \"1.0\"", shown(env.specVersion))
 	case env.data.set && env.base64.set:
-		return refuse(BadEvent, "data", "data and data_base64 are mutually exclusive")
+		return reject(BadEvent, "data", "data and data_base64 are mutually exclusive")
 	}
 	return nil
 }
@@ -211,7 +211,7 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 	if e.DataContentType != "" {
 		var err error
 		if media, err = parseMediaType(e.DataContentType); err != nil {
-			return refuse(BadEvent, "datacontenttype", "%q is not a valid media type", shown(e.DataContentType)).at(s.b, env.data.start)
+			return reject(BadEvent, "datacontenttype", "%q is not a valid media type", shown(e.DataContentType)).at(s.b, env.data.start)
 		}
 	}
 	if media.isJSON() {
@@ -222,16 +222,16 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 		return nil
 	}
 	if raw[0] != '"' {
-		return refuse(BadEvent, "data", "datacontenttype %q is not JSON, so data must be a string (or use data_base64)",
+		return reject(BadEvent, "data", "datacontenttype %q is not JSON, so data must be a string (or use data_base64)",
 			shown(e.DataContentType)).at(s.b, env.data.start)
 	}
 	if !media.isUTF8() {
-		return refuse(BadEvent, "data", "text in a JSON event is UTF-8, but datacontenttype says %q; use data_base64",
+		return reject(BadEvent, "data", "text in a JSON event is UTF-8, but datacontenttype says %q; use data_base64",
 			shown(e.DataContentType)).at(s.b, env.data.start)
 	}
 	text, ok := unquote(raw)
 	if !ok {
-		return refuse(BadEvent, "data", "a lone surrogate cannot be UTF-8 text").at(s.b, env.data.start)
+		return reject(BadEvent, "data", "a lone surrogate cannot be UTF-8 text").at(s.b, env.data.start)
 	}
 	e.Data, e.DataKind = []byte(text), DataText
 	return nil
@@ -240,20 +240,20 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 func (s *scanner) takeBase64(e *Event, m member) *Error {
 	raw := s.b[m.start:m.end]
 	if raw[0] != '"' {
-		return refuse(BadEvent, "data_base64", "must be a string").at(s.b, m.start)
+		return reject(BadEvent, "data_base64", "must be a string").at(s.b, m.start)
 	}
 	in := raw[1 : len(raw)-1]
 	if bytes.IndexByte(in, '\\') >= 0 { // rare, because base64 needs no escapes
 		text, ok := unquote(raw)
 		if !ok {
-			return refuse(BadEvent, "data_base64", "is not valid base64").at(s.b, m.start)
+			return reject(BadEvent, "data_base64", "is not valid base64").at(s.b, m.start)
 		}
 		in = []byte(text)
 	}
 	data := make([]byte, base64.StdEncoding.DecodedLen(len(in)))
 	n, err := base64.StdEncoding.Decode(data, in)
 	if err != nil {
-		return refuse(BadEvent, "data_base64", "is not valid base64: %v", err).at(s.b, m.start)
+		return reject(BadEvent, "data_base64", "is not valid base64: %v", err).at(s.b, m.start)
 	}
 	data = data[:n]
 	e.Data, e.DataKind = data, DataBinary
@@ -272,10 +272,10 @@ func (e *Event) takeBody(body []byte, depth int) *Error {
 	media, err := parseMediaType(e.DataContentType)
 	switch {
 	case err != nil:
-		return nil // contentMode has refused it already; kept as bytes
+		return nil // contentMode has rejected it already; kept as bytes
 	case media.isJSON():
 		if bad := checkJSON(body, depth); bad != nil {
-			return refuse(BadEvent, "", "%s", bad.reason).at(body, bad.at)
+			return reject(BadEvent, "", "%s", bad.reason).at(body, bad.at)
 		}
 		e.DataKind = DataJSON
 	case media.isText() && utf8.Valid(body):

@@ -20,11 +20,11 @@ func TestEachLineOfATextIsAnEventWithAllItsBytes(t *testing.T) {
 func TestATextIsRefusedWithItsLineOrItsCharset(t *testing.T) {
 	text := header("Content-Type", "text/plain")
 	_, err := ParseHTTP(text, strings.NewReader("1234\r\n\n 1234\n"), Limits{EventBytes: 4}, testDefaults, counter())
-	require.ErrorContains(t, requireRefused(t, err, TooLarge), "event 1: line 3, column 1")
+	require.ErrorContains(t, requireRejected(t, err, TooLarge), "event 1: line 3, column 1")
 	_, err = ParseHTTP(text, strings.NewReader("a\nb\nc"), Limits{Events: 2}, testDefaults, counter())
-	require.ErrorContains(t, requireRefused(t, err, TooLarge), "line 3")
+	require.ErrorContains(t, requireRejected(t, err, TooLarge), "line 3")
 	_, err = parse(t, header("Content-Type", "text/plain; charset=utf-16"), []byte("a"))
-	require.ErrorContains(t, requireRefused(t, err, UnsupportedType), "utf-16")
+	require.ErrorContains(t, requireRejected(t, err, UnsupportedType), "utf-16")
 	_, err = parse(t, header("Content-Type", "application/x-www-form-urlencoded"), []byte("a"))
-	require.ErrorContains(t, requireRefused(t, err, UnsupportedType), "text/plain")
+	require.ErrorContains(t, requireRejected(t, err, UnsupportedType), "text/plain")
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // These extensions hold the context in which an event was created (CloudEvents, extension "Distributed Tracing"). They
-// are not content: a repeat with another context is no conflict.
+// are not content: a retry with another context is no conflict.
 const (
 	ExtensionTraceParent = "traceparent"
 	ExtensionTraceState  = "tracestate"
@@ -110,7 +110,7 @@ const (
 
 // AddTrace gives t to the events that have neither of its attributes. Copies of the events are not affected.
 //
-// A context must never cause a refusal. So where an event or the request lacks room, AddTrace leaves out first the state,
+// A context must never cause a rejection. So where an event or the request lacks space, AddTrace leaves out first the state,
 // and then the parent.
 func AddTrace(events []Event, t Trace) {
 	if t.Parent == "" {
@@ -127,20 +127,20 @@ func AddTrace(events []Event, t Trace) {
 	}
 }
 
-// extensionsFor returns as much of t as the request has room for.
+// extensionsFor returns as much of t as the request has space for.
 func (t Trace) extensionsFor(events []Event) []Extension {
-	room := tracedRequestBytes
+	space := tracedRequestBytes
 	for i := range events {
-		room -= envelopeSize + recordBound(&events[i])
+		space -= envelopeSize + recordBound(&events[i])
 	}
 	const around = 4 // the kind and the two lengths
 	parents := len(events) * (around + len(ExtensionTraceParent) + len(t.Parent))
 	states := len(events) * (around + len(ExtensionTraceState) + len(t.State))
 	both := []Extension{{Name: ExtensionTraceParent, Value: t.Parent}, {Name: ExtensionTraceState, Value: t.State}}
 	switch {
-	case parents > room:
+	case parents > space:
 		return nil
-	case t.State == "" || states > min(room-parents, copiedStateBytes):
+	case t.State == "" || states > min(space-parents, copiedStateBytes):
 		return both[:1]
 	}
 	return both
@@ -148,14 +148,14 @@ func (t Trace) extensionsFor(events []Event) []Extension {
 
 // withTrace keeps one place free for the order key, which the channel may still derive.
 func withTrace(own, added []Extension) []Extension {
-	room := MaxExtensions - len(own)
+	space := MaxExtensions - len(own)
 	if !hasExtension(own, ExtensionKey) {
-		room--
+		space--
 	}
-	if room <= 0 || slices.ContainsFunc(own, func(x Extension) bool { return isTrace(x.Name) }) {
+	if space <= 0 || slices.ContainsFunc(own, func(x Extension) bool { return isTrace(x.Name) }) {
 		return own
 	}
-	all := slices.Concat(own, added[:min(room, len(added))])
+	all := slices.Concat(own, added[:min(space, len(added))])
 	slices.SortFunc(all, func(a, b Extension) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }

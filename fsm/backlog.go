@@ -17,11 +17,11 @@ func (e *emitter) unresolvedBytes() uint64 {
 	if e.held > 0 {
 		bytes, events = bytes+e.ch.carried.bytes, events+e.ch.carried.events
 	}
-	return share(bytes, e.pending(), events)
+	return fraction(bytes, e.pending(), events)
 }
 
-// share returns bytes * part / of, capped at bytes.
-func share(bytes, part, of uint64) uint64 {
+// fraction returns bytes * part / of, capped at bytes.
+func fraction(bytes, part, of uint64) uint64 {
 	if part >= of {
 		return bytes
 	}

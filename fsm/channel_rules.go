@@ -22,7 +22,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
 	}
 	c := s.names[want.Name]
-	if res, refused := s.refusePut(c, &want, p); refused {
+	if res, rejected := s.rejectPut(c, &want, p); rejected {
 		return res
 	}
 	if c != nil && bytes.Equal(c.canonical, p.Spec) {
@@ -56,22 +56,22 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	s.putSources(c)
 	s.dropCarried(c, 1, c.seq)
 	if !dedups(&c.spec) {
-		// Events are no longer checked against the old keys, so those keys would give wrong answers later.
+		// Events are no longer checked against the old keys, so those keys would give wrong results later.
 		for len(c.dedup.generations) > 0 {
 			s.dropGeneration(c)
 		}
 	}
-	refused := c.held.refuse
+	rejected := c.held.reject
 	s.countDedup(c)
-	if !refused {
-		s.fitRefusing(c)
+	if !rejected {
+		s.fitRejecting(c)
 	}
 	s.mark(c.rowSpec)
 	s.mark(c.rowTally)
 	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
 }
 
-func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) (command.ChannelResult, bool) {
+func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) (command.ChannelResult, bool) {
 	var res command.ChannelResult
 	var version uint64
 	if c != nil {
@@ -102,7 +102,7 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		}
 	}
 	if res.Status == 0 {
-		res.Status, res.Message = s.refuseSources(c, want)
+		res.Status, res.Message = s.rejectSources(c, want)
 	}
 	return res, res.Status != 0
 }

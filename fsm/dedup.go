@@ -27,7 +27,7 @@ type dedup struct {
 	keys        uint64        // live keys
 	shortened   int64         // stamp up to which keys were dropped, or 0; without a bound, only early drops count
 	shards      []dedupShard  // nil until the first key
-	room        []uint64      // zeroed slots left by the last rebuild, for reuse
+	zeroed      []uint64      // zeroed slots left by the last rebuild, for reuse
 	shrunk      int           // shards that shrink has looked at
 }
 
@@ -65,7 +65,7 @@ type seen struct {
 	seq      uint64
 }
 
-// grow makes room for n keys.
+// grow allocates space for n keys.
 func (c *dedupChunk) grow(n int) {
 	c.keys = make([][16]byte, 0, n)
 	c.ids, c.contents = make([]uint64, 0, n), make([]uint64, 0, n)

@@ -7,8 +7,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// roomFor returns the slots for n keys and 50% growth, rounded up to whole cache lines.
-func roomFor(n int) int { return (2*n/lineSlots + 1) * lineSlots }
+// spaceFor returns the slots for n keys and 50% growth, rounded up to whole cache lines.
+func spaceFor(n int) int { return (2*n/lineSlots + 1) * lineSlots }
 
 // remember adds a key. The caller must have opened a generation.
 func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq uint64) {

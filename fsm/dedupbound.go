@@ -13,8 +13,8 @@ import (
 // This file bounds the memory used by the producer ids of all channels together.
 //
 //   - Channels with on_full: reject keep their ids for the whole window. Together they may use 7/8 of the
-//     bound. Each may use 7/8 of the part of that share left by the others. So a flood on one channel leaves
-//     room for the rest.
+//     bound. Each may use 7/8 of the part of that quota left by the others. So a flood on one channel leaves
+//     space for the rest.
 //   - Channels with on_full: shorten never reject events. While the total exceeds the bound, the one with the
 //     most droppable ids loses its oldest generation. So a flood shortens only its own window.
 //
@@ -31,7 +31,7 @@ const (
 
 // The memory charged for ids. These numbers affect the replicated state and must never change.
 const (
-	dedupKeyBytes     = 64   // 44 in its chunk, 16 in the index, and room to grow in both
+	dedupKeyBytes     = 64   // 44 in its chunk, 16 in the index, and space to grow in both
 	dedupChunkBytes   = 512  // the chunk itself and its row's hash
 	dedupShardBytes   = 64   // the first line of a shard of the index
 	dedupChannelBytes = 8192 // the list of the shards
@@ -42,22 +42,22 @@ const (
 type dedupCount struct {
 	bytes     uint64 // total
 	spare     uint64 // the part outside the newest generation
-	refuse    bool   // on_full
+	reject    bool   // on_full
 	heapIndex int    // in dedupTotal.yielding, from 1; 0 = not there
 }
 
 // dedupTotal is the memory use of all channels. It is derived from the rows.
 type dedupTotal struct {
-	bytes    uint64
-	refusing uint64       // the part used by channels with on_full: reject
-	yielding dedupHolders // non-empty channels with on_full: shorten
+	bytes     uint64
+	rejecting uint64     // the part used by channels with on_full: reject
+	yielding  dedupUsers // non-empty channels with on_full: shorten
 }
 
-// dedupHolders is a heap. Its top is the next channel to lose a generation.
-type dedupHolders []*channel
+// dedupUsers is a heap. Its top is the next channel to lose a generation.
+type dedupUsers []*channel
 
-func (h dedupHolders) Len() int { return len(h) }
-func (h dedupHolders) Less(i, j int) bool {
+func (h dedupUsers) Len() int { return len(h) }
+func (h dedupUsers) Less(i, j int) bool {
 	a, b := h[i], h[j]
 	switch {
 	case a.held.spare != b.held.spare:
@@ -68,20 +68,20 @@ func (h dedupHolders) Less(i, j int) bool {
 	return a.index < b.index
 }
 
-func (h dedupHolders) Swap(i, j int) {
+func (h dedupUsers) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
 	h[i].held.heapIndex, h[j].held.heapIndex = i+1, j+1
 }
 
 // Push implements heap.Interface.
-func (h *dedupHolders) Push(x any) {
+func (h *dedupUsers) Push(x any) {
 	c := x.(*channel)
 	*h = append(*h, c)
 	c.held.heapIndex = len(*h)
 }
 
 // Pop implements heap.Interface.
-func (h *dedupHolders) Pop() any {
+func (h *dedupUsers) Pop() any {
 	last := len(*h) - 1
 	c := (*h)[last]
 	(*h)[last] = nil
@@ -108,22 +108,22 @@ func (d *dedup) spare() uint64 {
 	return dedupCost(d.keys-g.keys, uint64(len(d.chunks))-g.chunks)
 }
 
-func refusesFull(c *spec.Channel) bool { return c.Dedup.OnFull != spec.OnFullShorten }
+func rejectsFull(c *spec.Channel) bool { return c.Dedup.OnFull != spec.OnFullShorten }
 
 // countDedup brings the totals up to date after the channel's ids, or its on_full, have changed.
 func (s *state) countDedup(c *channel) {
 	t, old := &s.remembered, c.held
 	c.held.bytes = c.dedup.bytes()
 	c.held.spare = c.dedup.spare()
-	c.held.refuse = refusesFull(&c.spec)
+	c.held.reject = rejectsFull(&c.spec)
 	t.bytes += c.held.bytes - old.bytes
-	if old.refuse {
-		t.refusing -= old.bytes
+	if old.reject {
+		t.rejecting -= old.bytes
 	}
-	if c.held.refuse {
-		t.refusing += c.held.bytes
+	if c.held.reject {
+		t.rejecting += c.held.bytes
 	}
-	in := !c.held.refuse && c.held.bytes > 0
+	in := !c.held.reject && c.held.bytes > 0
 	switch {
 	case in && old.heapIndex == 0:
 		heap.Push(&t.yielding, c)
@@ -140,10 +140,10 @@ func (s *state) uncountDedup(c *channel) {
 	s.countDedup(c)
 }
 
-// refusingLimit returns the bytes that a channel with on_full: reject may use.
-func (s *state) refusingLimit(c *channel) uint64 {
-	others := s.remembered.refusing
-	if c.held.refuse {
+// rejectingLimit returns the bytes that a channel with on_full: reject may use.
+func (s *state) rejectingLimit(c *channel) uint64 {
+	others := s.remembered.rejecting
+	if c.held.reject {
 		others -= c.held.bytes
 	}
 	all := s.dedupBound / 8 * 7
@@ -153,14 +153,14 @@ func (s *state) refusingLimit(c *channel) uint64 {
 // admitKeys reports whether a request's ids fit. It is false only for new ids with on_full: reject.
 func (s *state) admitKeys(c *channel, req *event.Request) bool {
 	s.expireDedup(c)
-	if !refusesFull(&c.spec) || s.keysFit(c, uint64(req.Len())) {
+	if !rejectsFull(&c.spec) || s.keysFit(c, uint64(req.Len())) {
 		return true
 	}
 	fresh := c.dedup.fresh(req)
 	return fresh == 0 || s.keysFit(c, fresh)
 }
 
-// keysFit reports whether a channel with on_full: reject has room for n more ids.
+// keysFit reports whether a channel with on_full: reject has space for n more ids.
 func (s *state) keysFit(c *channel, n uint64) bool {
 	if most := c.spec.Dedup.MaxKeys; most > 0 && c.dedup.keys+n > uint64(most) {
 		return false
@@ -169,7 +169,7 @@ func (s *state) keysFit(c *channel, n uint64) bool {
 	if c.dedup.keys < dedupShards {
 		more += dedupChannelBytes + dedupShards*dedupShardBytes
 	}
-	return c.held.bytes+more <= s.refusingLimit(c)
+	return c.held.bytes+more <= s.rejectingLimit(c)
 }
 
 // fresh counts the request's events with an unknown producer id.
@@ -190,7 +190,7 @@ func (d *dedup) fresh(req *event.Request) (n uint64) {
 func (s *state) fitDedup() {
 	for _, c := range s.crowded {
 		d, most := &c.dedup, uint64(max(c.spec.Dedup.MaxKeys, 0))
-		for !refusesFull(&c.spec) && most > 0 && d.keys > most && len(d.generations) > 1 {
+		for !rejectsFull(&c.spec) && most > 0 && d.keys > most && len(d.generations) > 1 {
 			s.dropGeneration(c)
 		}
 	}
@@ -209,10 +209,10 @@ func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 	}
 }
 
-// fitRefusing trims a channel that has just switched to on_full: reject to its limit. The full window is
+// fitRejecting trims a channel that has just switched to on_full: reject to its limit. The full window is
 // guaranteed only for ids that arrive after the switch.
-func (s *state) fitRefusing(c *channel) {
-	for c.held.refuse && c.held.bytes > s.refusingLimit(c) {
+func (s *state) fitRejecting(c *channel) {
+	for c.held.reject && c.held.bytes > s.rejectingLimit(c) {
 		s.dropGeneration(c)
 	}
 }
@@ -222,10 +222,10 @@ func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	switch {
 	case b.Bytes < MinDedupBound || b.Bytes > MaxDedupBound:
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("%d bytes: want %d to %d", b.Bytes, MinDedupBound, MaxDedupBound)}
-	case s.remembered.refusing > b.Bytes/8*7:
+	case s.remembered.rejecting > b.Bytes/8*7:
 		return command.PlainResult{Status: command.DedupFull, Message: fmt.Sprintf(
 			"channels with dedup.on_full: reject hold %d bytes of ids, and may hold seven eighths of the bound: want at least %d",
-			s.remembered.refusing, s.remembered.refusing/7*8+8)}
+			s.remembered.rejecting, s.remembered.rejecting/7*8+8)}
 	}
 	s.dedupBound = b.Bytes
 	s.mark(rowDedupBound)
@@ -261,15 +261,15 @@ type DedupInfo struct {
 func (m *Machine) Dedup() DedupInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return DedupInfo{Bytes: m.mu.remembered.bytes, Rejecting: m.mu.remembered.refusing, Bound: m.mu.dedupBound}
+	return DedupInfo{Bytes: m.mu.remembered.bytes, Rejecting: m.mu.remembered.rejecting, Bound: m.mu.dedupBound}
 }
 
 func (s *state) dedupFull(c *channel) (full float64) {
 	if most := c.spec.Dedup.MaxKeys; most > 0 {
 		full = float64(c.dedup.keys) / float64(most)
 	}
-	if c.held.refuse {
-		full = max(full, float64(c.held.bytes)/float64(max(s.refusingLimit(c), 1)))
+	if c.held.reject {
+		full = max(full, float64(c.held.bytes)/float64(max(s.rejectingLimit(c), 1)))
 	}
 	return min(full, 1)
 }

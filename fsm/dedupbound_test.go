@@ -42,7 +42,7 @@ func (r *harness) bound(bytes uint64) command.PlainResult {
 }
 
 // flood sends the given number of events with new ids, split into requests.
-func (r *harness) flood(channel string, from, n int) (refused int) {
+func (r *harness) flood(channel string, from, n int) (rejected int) {
 	for at := from; at < from+n; at += 500 {
 		ids := make([]string, min(500, from+n-at))
 		for i := range ids {
@@ -50,12 +50,12 @@ func (r *harness) flood(channel string, from, n int) (refused int) {
 		}
 		r.stamp += second / 100
 		if r.send(channel, ids...).Status != command.OK {
-			refused++
+			rejected++
 		}
 		info := r.m.Dedup()
 		require.LessOrEqual(r.t, info.Bytes, info.Bound)
 	}
-	return refused
+	return rejected
 }
 
 func exactly(name string) spec.Channel {

@@ -92,28 +92,28 @@ func (d *dedup) rebuild(sh *dedupShard) {
 			live++
 		}
 	}
-	size := roomFor(live)
-	if cap(d.room) < size || cap(d.room) > 2*size { // do not keep reusing a burst's oversized buffer
-		d.room = make([]uint64, size+size/16)
+	size := spaceFor(live)
+	if cap(d.zeroed) < size || cap(d.zeroed) > 2*size { // do not keep reusing a burst's oversized buffer
+		d.zeroed = make([]uint64, size+size/16)
 	}
-	sh.slots, sh.used = d.room[:size], 0
+	sh.slots, sh.used = d.zeroed[:size], 0
 	for _, slot := range old {
 		if d.live(slot) {
 			sh.put(slot)
 		}
 	}
 	clear(old)
-	d.room = old[:cap(old)]
+	d.zeroed = old[:cap(old)]
 }
 
 // shrink frees index memory after keys were dropped. Each call checks 1/16 of the shards and rebuilds the
 // oversized ones. Otherwise a quiet channel would keep the index of an earlier flood.
 func (d *dedup) shrink() {
 	if d.keys == 0 {
-		d.shards, d.room, d.chunks = nil, nil, nil
+		d.shards, d.zeroed, d.chunks = nil, nil, nil
 		return
 	}
-	most := 4*roomFor(int(d.keys/dedupShards)) + 8*lineSlots
+	most := 4*spaceFor(int(d.keys/dedupShards)) + 8*lineSlots
 	for range dedupShards / windowParts {
 		sh := &d.shards[d.shrunk%dedupShards]
 		d.shrunk++
@@ -146,7 +146,7 @@ func (d *dedup) index() {
 	d.shards = make([]dedupShard, dedupShards)
 	for i, n := range counts {
 		if n > 0 {
-			d.shards[i].slots = make([]uint64, roomFor(n))
+			d.shards[i].slots = make([]uint64, spaceFor(n))
 		}
 	}
 	for pass := range indexPasses {

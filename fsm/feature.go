@@ -29,7 +29,7 @@ type feature struct {
 	value func(*spec.Channel) bool // a new value of an old key; older versions store it but cannot act on it
 }
 
-func (f feature) refusal(level uint64) error {
+func (f feature) rejection(level uint64) error {
 	return fmt.Errorf("%s needs feature level %d, but the cluster is at level %d", f.name, f.level, level)
 }
 
@@ -42,7 +42,7 @@ func (m *Machine) CheckEnabled(b []byte) error {
 	}
 	if f := commands[kind].needs; f.level > 0 {
 		if level := m.Feature(); level < f.level {
-			return f.refusal(level)
+			return f.rejection(level)
 		}
 	}
 	if kind != command.KindChannelPut {
@@ -51,7 +51,7 @@ func (m *Machine) CheckEnabled(b []byte) error {
 	level := m.Feature()
 	for _, f := range features {
 		if level < f.level && f.usedByPut(b) {
-			return f.refusal(level)
+			return f.rejection(level)
 		}
 	}
 	return nil
@@ -76,7 +76,7 @@ func (f feature) usedByPut(b []byte) bool {
 func (s *state) parseSpec(stored []byte) (spec.Channel, error) {
 	for _, f := range features {
 		if f.key != "" && s.feature < f.level && spec.HasKey(stored, f.key) {
-			return spec.Channel{}, f.refusal(s.feature)
+			return spec.Channel{}, f.rejection(s.feature)
 		}
 	}
 	return spec.ParseJSON(stored)

@@ -13,7 +13,7 @@ type fork struct {
 }
 
 // Fork gives all later events batch ids of their own. A restored cluster reuses the positions that the old one
-// assigned after the backup. With the same ids, a destination would drop new events as repeats. Batches that
+// assigned after the backup. With the same ids, a destination would drop new events as duplicates. Batches that
 // end at or before the applied index keep their ids, because they do hold the same events (P6).
 //
 // Fork changes the state outside the log. Call it only offline, before the first snapshot of a new cluster whose

@@ -90,7 +90,7 @@ func (c *channel) neededBytes() (needed, pinned uint64) {
 	if uncarried == 0 {
 		return carried, carried + c.written.since(from.index)
 	}
-	return carried + logBytes(share(c.bytes-from.bytes, uncarried, since), uncarried), carried + c.written.since(from.index)
+	return carried + logBytes(fraction(c.bytes-from.bytes, uncarried, since), uncarried), carried + c.written.since(from.index)
 }
 
 // CarriedSpans is CarriedTotal().Spans in constant time.

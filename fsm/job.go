@@ -114,7 +114,7 @@ func (m *Machine) JobOf(ref delivery.EmitterRef) (Job, bool) {
 	return Job{}, false
 }
 
-// PlanJob returns the job that c would create now, or the reason for its refusal. It changes nothing.
+// PlanJob returns the job that c would create now, or the reason for its rejection. It changes nothing.
 func (m *Machine) PlanJob(c command.JobStart) (Job, command.PlainResult) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -16,7 +16,7 @@ const (
 	maxBlockedKeys    = 65_536 // of one job
 )
 
-func jobRefusal(status command.Status, format string, args ...any) command.PlainResult {
+func jobRejection(status command.Status, format string, args ...any) command.PlainResult {
 	return command.PlainResult{Status: status, Message: fmt.Sprintf(format, args...)}
 }
 
@@ -26,17 +26,17 @@ func (s *state) planJob(c command.JobStart) (Job, command.PlainResult) {
 	e, target := s.emitter(j.EmitterRef), s.emitter(j.TargetRef())
 	switch {
 	case e == nil || target == nil:
-		return j, jobRefusal(command.NoSuchEmitter, "the emitter was removed")
+		return j, jobRejection(command.NoSuchEmitter, "the emitter was removed")
 	case e.ch.spec.Semantics == spec.AtMostOnce:
-		return j, jobRefusal(command.Malformed, "an at-most-once channel does not allow replays")
+		return j, jobRejection(command.Malformed, "an at-most-once channel does not allow replays")
 	case target.spec.Draining && !j.Resolves():
-		return j, jobRefusal(command.Malformed, "emitter %s is draining, so it takes only its own dead letters", target.name)
+		return j, jobRejection(command.Malformed, "emitter %s is draining, so it takes only its own dead letters", target.name)
 	case s.jobs.unfinished() >= maxUnfinishedJobs:
-		return j, jobRefusal(command.TooMany, "the cluster has %d unfinished jobs, which is the limit", maxUnfinishedJobs)
+		return j, jobRejection(command.TooMany, "the cluster has %d unfinished jobs, which is the limit", maxUnfinishedJobs)
 	}
 	for _, x := range []*emitter{e, target} {
 		if other := s.jobs.using(x.ref()); other != nil {
-			return j, jobRefusal(command.TooMany, "emitter %s is in use by job %s; wait for it or cancel it", x.name, other.Name())
+			return j, jobRejection(command.TooMany, "emitter %s is in use by job %s; wait for it or cancel it", x.name, other.Name())
 		}
 	}
 	j.Channel = e.ch.spec.Name
@@ -87,7 +87,7 @@ func (s *state) startJob(c command.JobStart) command.PlainResult {
 		return command.PlainResult{Status: command.OK}
 	}
 	if !s.audit.openIntent(c.ID) {
-		return jobRefusal(command.NoSuchIntent, "a job needs an open audit intent")
+		return jobRejection(command.NoSuchIntent, "a job needs an open audit intent")
 	}
 	j, res := s.planJob(c)
 	if res.Status != command.OK {
@@ -112,10 +112,10 @@ func (s *state) controlJob(c command.JobControl) command.PlainResult {
 	j := s.jobs.byID(c.ID)
 	switch {
 	case j == nil || c.State < command.JobRunning || c.State > command.JobCancelled:
-		return jobRefusal(command.Malformed, "no such job or state")
+		return jobRejection(command.Malformed, "no such job or state")
 	case j.State == c.State:
 	case j.State.Final():
-		return jobRefusal(command.AlreadyClosed, "the job is %s", j.State)
+		return jobRejection(command.AlreadyClosed, "the job is %s", j.State)
 	case c.State == command.JobCancelled:
 		s.endJob(j, c.State, "")
 	default:
@@ -129,16 +129,16 @@ func (s *state) controlJob(c command.JobControl) command.PlainResult {
 func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	j := s.jobs.byID(c.ID)
 	if j == nil {
-		return jobRefusal(command.Malformed, "no such job")
+		return jobRejection(command.Malformed, "no such job")
 	}
 	e := s.emitter(j.TargetRef())
 	switch {
 	case e == nil || e.epoch != c.Epoch || e.owner != c.Node || c.Node == "":
-		return jobRefusal(command.StaleEpoch, "the emitter has another owner")
-	case c.Next == j.Next: // a repeated proposal
+		return jobRejection(command.StaleEpoch, "the emitter has another owner")
+	case c.Next == j.Next: // a retried proposal
 		return command.PlainResult{Status: command.OK}
 	case c.From != j.Next || c.Next < c.From || c.Next > j.Last+1:
-		return jobRefusal(command.Malformed, "progress from %d to %d, but the job is at %d of %d", c.From, c.Next, j.Next, j.Last)
+		return jobRejection(command.Malformed, "progress from %d to %d, but the job is at %d of %d", c.From, c.Next, j.Next, j.Last)
 	}
 	j.Next = c.Next
 	j.Add(c.JobResults)

@@ -68,7 +68,7 @@ func (s *state) updateLetters(e *emitter, o *command.Outcome) {
 }
 
 // updateLetter ends a letter's claim, and closes the letter unless the replay failed. A failure counts only
-// while the letter is claimed, so a repeated proposal counts once.
+// while the letter is claimed, so a retried proposal counts once.
 func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
 	claimed := e.claims[seq] != nil
 	s.unclaim(e, seq)

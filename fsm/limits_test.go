@@ -192,7 +192,7 @@ func TestEstimatesOfBytesCountEachNeededEventOnce(t *testing.T) {
 func TestAReadOfSomethingUnknownFindsNothing(t *testing.T) {
 	r, e, _ := withJob(t)
 	m, gone, id := r.m, delivery.EmitterRef{ChannelIndex: 99, EmitterIndex: 99}, strings.Repeat("0", 32)
-	for i, answer := range [][]any{
+	for i, result := range [][]any{
 		found(m.Channel("x")), found(m.ChannelByIndex(99)), found(m.ChannelIs("x", nil)), found(m.ChannelIs("c", nil)), found(m.LedgerOf("x")),
 		found(m.Emitter(gone)), found(m.EmitterNamed(99, "e")), found(m.EmitterNamed(e.ChannelIndex, "x")), found(m.Ownership(gone)),
 		found(m.BatchOf(gone, 1)), found(m.BatchOf(e.EmitterRef, 9)), found(m.Retry(gone, 1)), found(m.OldestPending(gone)),
@@ -204,7 +204,7 @@ func TestAReadOfSomethingUnknownFindsNothing(t *testing.T) {
 		{m.Batches(gone, 0, 1), m.BatchLetters(gone, 1), m.OldestLetters(99, 1), m.SettledBelow(gone), m.FindLetter(id), m.FindLetter(id[1:])},
 		{m.SeqFrom(99, 1), m.IndexBefore(99, 1), m.Written(99, 1), m.Offsets("x"), m.Undecided("n1"), m.PendingAfter(gone, 0)},
 	} {
-		for _, value := range answer {
+		for _, value := range result {
 			require.Zero(t, value, "read %d", i)
 		}
 	}

@@ -123,7 +123,7 @@ func TestIndexShrinksWhenTheKeysOfABurstExpire(t *testing.T) {
 		for _, sh := range d.shards {
 			slots += cap(sh.slots)
 		}
-		return slots + cap(d.room)
+		return slots + cap(d.zeroed)
 	}
 	remember(500_000, math.MaxInt)
 	require.Greater(t, held(), 500_000)

@@ -153,7 +153,7 @@ type ranges struct {
 	first, last uint64
 }
 
-// add adds lo..hi and reports whether there is room for more.
+// add adds lo..hi and reports whether there is space for more.
 func (g *ranges) add(lo, hi uint64) bool {
 	lo, hi = max(lo, g.first), min(hi, g.last)
 	if n := len(g.all); n > g.from && g.all[n-1].Last+1 == lo && hi-g.all[n-1].First < neededPiece {

@@ -8,7 +8,7 @@ import (
 )
 
 // applyOutcomes applies an owner's outcomes, or none of them if any is invalid. The first final outcome of a
-// delivery wins, so repeating the command is safe.
+// delivery wins, so retrying the command is safe.
 func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	e := s.emitter(o.EmitterRef)
 	switch {

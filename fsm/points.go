@@ -15,7 +15,7 @@ import (
 const (
 	pointEvents  = 64          // add a point after this many events
 	pointSpan    = 60 * second // or after this time, so that a slow channel's events expire
-	pointBytes   = 1 << 20     // or after this size, because the leader carries from point to point and needs room for it
+	pointBytes   = 1 << 20     // or after this size, because the leader carries from point to point and needs space for it
 	pointsPerRow = 128
 	noIndex      = math.MaxUint64
 	startLatest  = "latest"

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// A queue needs no state of its own, because a lease is the retry state of its event (DESIGN 4.27).
+// A queue needs no state of its own, because the lease of an event is its retry state (DESIGN 4.27).
 
 // setSpec gives an emitter its spec, and keeps the index of queues up to date.
 func (s *state) setSpec(e *emitter, want *spec.Emitter) {
@@ -67,7 +67,7 @@ func (s *state) redrivesToItself(want *spec.Channel, q *spec.Queue) bool {
 	return next == q.Name
 }
 
-// QueueConflict returns the reason why a spec would be refused for its queues, or "".
+// QueueConflict returns the reason why a spec would be rejected for its queues, or "".
 func (m *Machine) QueueConflict(want *spec.Channel) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

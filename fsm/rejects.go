@@ -9,13 +9,13 @@ import (
 
 // EntryRejects lists the duplicates and rejected requests of one entry. The zero value rejects nothing.
 type EntryRejects struct {
-	refused []uint32 // refused request commands of the entry, counted from 0, ascending
-	bits    []byte   // by ordinal, without trailing zero bytes
+	rejected []uint32 // rejected request commands of the entry, counted from 0, ascending
+	bits     []byte   // by ordinal, without trailing zero bytes
 }
 
 // Request reports whether the entry's i-th request command, counted from 0, was rejected as a whole.
 func (r *EntryRejects) Request(i int) bool {
-	for _, n := range r.refused {
+	for _, n := range r.rejected {
 		if int(n) == i {
 			return true
 		}
@@ -36,8 +36,8 @@ func (r *EntryRejects) set(ordinal uint32) {
 	r.bits[ordinal/8] |= 1 << (ordinal % 8)
 }
 
-func (r *EntryRejects) refuse(request int, first, count uint32) {
-	r.refused = append(r.refused, uint32(request))
+func (r *EntryRejects) rejectRequest(request int, first, count uint32) {
+	r.rejected = append(r.rejected, uint32(request))
 	for i := range count {
 		r.set(first + i)
 	}
@@ -64,8 +64,8 @@ func appendRejects(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if er == nil {
 		return dst, false
 	}
-	dst = wire.AppendUint(dst, uint64(len(er.refused)))
-	for _, n := range er.refused {
+	dst = wire.AppendUint(dst, uint64(len(er.rejected)))
+	for _, n := range er.rejected {
 		dst = wire.AppendUint(dst, uint64(n))
 	}
 	return wire.AppendBytes(dst, er.bits), true
@@ -74,7 +74,7 @@ func appendRejects(dst []byte, s *state, id rowID) ([]byte, bool) {
 func readRejects(s *state, id rowID, r *wire.Reader) {
 	er := &EntryRejects{}
 	for range r.Count(1) {
-		er.refused = append(er.refused, r.Uint32())
+		er.rejected = append(er.rejected, r.Uint32())
 	}
 	er.bits = bytes.Clone(r.Bytes())
 	s.rejects[id.nums[0]] = er
@@ -89,5 +89,5 @@ func (m *Machine) Rejects(index uint64) (EntryRejects, bool) {
 	if r == nil {
 		return EntryRejects{}, false
 	}
-	return EntryRejects{refused: slices.Clone(r.refused), bits: slices.Clone(r.bits)}, true
+	return EntryRejects{rejected: slices.Clone(r.rejected), bits: slices.Clone(r.bits)}, true
 }

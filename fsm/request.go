@@ -21,7 +21,7 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 	res := command.RequestResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal}
 	b, err := event.DecodeRequest(body)
 	if err != nil {
-		s.reject().refuse(number, at.ordinal, 0)
+		s.reject().rejectRequest(number, at.ordinal, 0)
 		res.Status = command.Malformed
 		return res, nil
 	}
@@ -32,7 +32,7 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 		c.written.add(at.index, len(body))
 	}
 	if status := s.admit(c, b, fence); status != command.OK {
-		s.reject().refuse(number, res.FirstOrdinal, res.Count)
+		s.reject().rejectRequest(number, res.FirstOrdinal, res.Count)
 		res.Status = status
 		return res, nil
 	}

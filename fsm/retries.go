@@ -42,7 +42,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 		return
 	}
 	if o.At <= t.LastFailed {
-		return // a repeated proposal: every new report has a later time
+		return // a retried proposal: every new report has a later time
 	}
 	t.Attempts += o.Attempts
 	if t.FirstFailed == 0 || o.At < t.FirstFailed {

@@ -28,7 +28,7 @@ func (e *emitter) changeSelection(s *state, want spec.Selection) {
 	s.mark(e.rowRouting())
 }
 
-// selectionOverflow describes the first emitter that has no room for another change of its selection, or returns "".
+// selectionOverflow describes the first emitter that has no space for another change of its selection, or returns "".
 func (c *channel) selectionOverflow(want *spec.Channel) string {
 	for _, w := range want.Emitters {
 		e := c.emitterNamed(w.Name)
@@ -67,7 +67,7 @@ func (s *state) applyVerdicts(c command.Verdicts) command.PlainResult {
 			res.Status = command.NoSuchEmitter
 		case e.epoch != v.Epoch || e.owner != c.Node || c.Node == "":
 			res.Status = command.StaleEpoch
-		case v.First <= e.lastDecided(): // a repeated proposal: the first verdict stands (I6)
+		case v.First <= e.lastDecided(): // a retried proposal: the first verdict stands (I6)
 			res.Status = command.NotNeeded
 		case !e.validVerdicts(v):
 			res.Status = command.Malformed

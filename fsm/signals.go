@@ -32,7 +32,7 @@ func (m *Machine) OwnersWithWork() []string {
 // news is what an entry has changed for those who wait. It is outside the replicated state.
 type news struct {
 	setup    bool
-	channels []*channel // with new batches; may have repeats
+	channels []*channel // with new batches; may have duplicates
 	owners   []string   // of those batches
 }
 

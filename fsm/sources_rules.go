@@ -11,8 +11,9 @@ import (
 	"penstock/internal/spec"
 )
 
-// refuseSources returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new channel.
-func (s *state) refuseSources(c *channel, want *spec.Channel) (command.Status, string) {
+// rejectSources returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new
+// channel.
+func (s *state) rejectSources(c *channel, want *spec.Channel) (command.Status, string) {
 	count, partitions := len(s.sources), 0
 	if c != nil {
 		partitions = len(c.offsets)

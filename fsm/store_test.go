@@ -105,8 +105,8 @@ func TestASnapshotOfSeveralBlocksIsWrittenWholeOrFails(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, b.Len(), n)
 	require.Less(t, b.Len(), 4*snapshotBlock)
-	for _, room := range []fullDisk{0, snapshotBlock, fullDisk(n - 1)} {
-		_, err := s.WriteTo(&room)
+	for _, space := range []fullDisk{0, snapshotBlock, fullDisk(n - 1)} {
+		_, err := s.WriteTo(&space)
 		require.ErrorIs(t, err, errDisk)
 	}
 

@@ -4,8 +4,8 @@ import "sort"
 
 // written counts the bytes that a channel's requests take in the log, whatever became of their events.
 //
-// It is outside the replicated state, and begins at zero when a state is loaded. That is safe, because the share rule
-// gives a holder only a part of what is still free.
+// It is outside the replicated state, and begins at zero when a state is loaded. That is safe, because the quota rule
+// gives a channel only a part of what is still free.
 type written struct {
 	total uint64
 	marks []writtenMark // ascending; the older they are, the sparser
@@ -47,7 +47,7 @@ func (w *written) since(index uint64) uint64 {
 }
 
 // Written estimates the bytes that a channel's requests take in the log from an index on. It includes duplicates and
-// refused requests, but no request from before the state was loaded.
+// rejected requests, but no request from before the state was loaded.
 func (m *Machine) Written(channelIndex, from uint64) int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

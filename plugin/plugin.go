@@ -25,7 +25,7 @@ type SourceConnector interface {
 	Checker
 	// Open resumes after the committed checkpoint and offsets. ctx ends when Open returns.
 	Open(ctx context.Context, req *OpenSourceRequest) (Source, error)
-	// Cleanup removes the things that a deleted source held upstream. It may be repeated.
+	// Cleanup removes the things that a deleted source held upstream. It may be retried.
 	Cleanup(ctx context.Context, in *Instance) error
 }
 
@@ -64,7 +64,7 @@ type Sink interface {
 
 // Schema prepares a destination. The node calls it only if the Description has PreparesSchemas.
 type Schema interface {
-	// Prepare must be idempotent. It refuses a change that would lose data with a Permanent error.
+	// Prepare must be idempotent. It rejects a change that would lose data with a Permanent error.
 	Prepare(ctx context.Context, version *SchemaVersion) error
 }
 

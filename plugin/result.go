@@ -47,7 +47,7 @@ func IsGap(err error) bool { return status.Code(err) == codes.DataLoss }
 // Permanent marks an error that another attempt would meet too. The mark survives wrapping. Unmarked errors are transient.
 func Permanent(err error) error { return classified{err, codes.FailedPrecondition} }
 
-// Auth marks an error as a refusal of the credentials.
+// Auth marks an error as a rejection of the credentials.
 func Auth(err error) error { return classified{err, codes.Unauthenticated} }
 
 // ClassOf returns the class of a call's error, on either side of the socket.
@@ -72,7 +72,7 @@ func (c classified) GRPCStatus() *status.Status { return status.New(c.code, c.Er
 // maxMessage keeps a result within the 1 KiB that the node allows on average, with its code.
 const maxMessage = 940
 
-// message returns valid UTF-8, because protobuf refuses any other string.
+// message returns valid UTF-8, because protobuf rejects any other string.
 func message(err error) string {
 	text := status.Convert(err).Message()
 	return strings.ToValidUTF8(text[:min(len(text), maxMessage)], "?")

@@ -69,14 +69,14 @@ func sinkDescription() *grpc.ServiceDesc {
 	deliver := d.Methods[i].Handler
 	d.Methods[i].Handler = func(service any, ctx context.Context, decode func(any) error, track grpc.UnaryServerInterceptor) (any, error) {
 		var loan wire.Loan
-		answer, err := deliver(service, ctx, func(batch any) error {
+		response, err := deliver(service, ctx, func(batch any) error {
 			loan.Batch = batch.(*SinkBatch)
 			return decode(&loan)
 		}, track)
 		if err == nil {
 			loan.Return()
 		}
-		return answer, err
+		return response, err
 	}
 	return &d
 }

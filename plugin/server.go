@@ -35,11 +35,11 @@ func (s *server) track(ctx context.Context, req any, _ *grpc.UnaryServerInfo, ha
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
-	answer, err := handle(ctx, req)
+	response, err := handle(ctx, req)
 	if codeOf(err) != "" {
 		err = status.Error(status.Code(err), codedMessage(err))
 	}
-	return answer, err
+	return response, err
 }
 
 func (s *server) close() error {
@@ -99,14 +99,14 @@ func (s connectorService) Check(ctx context.Context, in *Instance) (*pluginv1.Ch
 	if err != nil {
 		return nil, err
 	}
-	answer := &pluginv1.CheckResponse{Findings: c.Check(ctx, in)}
+	response := &pluginv1.CheckResponse{Findings: c.Check(ctx, in)}
 	// After a failed first step, such as the login, another try would only double the wait.
-	if o, ok := c.(Outliner); ok && in.Role == RoleSource && (len(answer.Findings) == 0 || answer.Findings[0].Ok) {
-		if answer.Outline, err = o.Outline(ctx, in); err != nil {
-			answer.Findings = append(answer.Findings, Warning("outline", err))
+	if o, ok := c.(Outliner); ok && in.Role == RoleSource && (len(response.Findings) == 0 || response.Findings[0].Ok) {
+		if response.Outline, err = o.Outline(ctx, in); err != nil {
+			response.Findings = append(response.Findings, Warning("outline", err))
 		}
 	}
-	return answer, nil
+	return response, nil
 }
 
 func (connectorService) Gauges(context.Context, *pluginv1.Empty) (*pluginv1.GaugesResponse, error) {

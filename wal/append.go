@@ -77,11 +77,11 @@ func (l *Log) tail() *segment {
 // fit returns the number of entries and blocks in the next batch. It takes all entries if a fresh segment can hold
 // them.
 func (l *Log) fit(tail *segment, logs []*raft.Log) (n int, blocks uint32) {
-	room := max(l.cfg.blocks()-1, tail.blocks-tail.end)
+	space := max(l.cfg.blocks()-1, tail.blocks-tail.end)
 	total := entryBytes(logs[0]) // an entry too large for any gets its own segment
 	for n = 1; n < len(logs); n++ {
 		next := total + entryBytes(logs[n])
-		if blocksFor(next) > room {
+		if blocksFor(next) > space {
 			break
 		}
 		total = next
@@ -160,7 +160,7 @@ func (l *Log) roll(blocks uint32) error {
 // markRolled writes the mark beside the first batch of a segment, so that the
 // mark names the segment before anything in it is acked: losing the file is
 // noticed then. Both flushes run at once; it costs the ack next to nothing,
-// once in a segment. The answer is nil at once when there is nothing to do.
+// once in a segment. The result is nil at once when there is nothing to do.
 func (l *Log) markRolled() <-chan error {
 	if !l.writer.rolled {
 		return nilErrors
@@ -180,7 +180,7 @@ func (l *Log) markAside() <-chan error {
 	return done
 }
 
-// nilErrors answers nil at once, forever.
+// nilErrors returns nil at once, forever.
 var nilErrors = func() <-chan error {
 	c := make(chan error)
 	close(c)
@@ -215,7 +215,7 @@ func (l *Log) appendBatch(tail *segment, logs []*raft.Log) error {
 	l.mu.Unlock()
 	job := flushJob{seg: tail, rolled: l.writer.rolled}
 	l.writer.rolled = false
-	l.flushes <- job // has room: the job before is done, else the turn would not have been ours
+	l.flushes <- job // has space: the job before is done, else the turn would not have been ours
 	return nil
 }
 

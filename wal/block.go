@@ -195,8 +195,8 @@ func posRaw(pos int) (raw, contiguous int) {
 // scatter copies src to record position pos of raw, stepping over headers and tags.
 func scatter(raw []byte, pos int, src []byte) {
 	for len(src) > 0 {
-		at, room := posRaw(pos)
-		n := copy(raw[at:at+min(room, len(src))], src)
+		at, space := posRaw(pos)
+		n := copy(raw[at:at+min(space, len(src))], src)
 		src, pos = src[n:], pos+n
 	}
 }
@@ -204,8 +204,8 @@ func scatter(raw []byte, pos int, src []byte) {
 // gather copies record bytes from position pos of raw into dst.
 func gather(dst, raw []byte, pos int) {
 	for len(dst) > 0 {
-		at, room := posRaw(pos)
-		n := copy(dst, raw[at:at+min(room, len(dst))])
+		at, space := posRaw(pos)
+		n := copy(dst, raw[at:at+min(space, len(dst))])
 		dst, pos = dst[n:], pos+n
 	}
 }

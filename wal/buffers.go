@@ -12,7 +12,7 @@ import (
 // readBuffers holds the raw blocks for reads. They never leave the package, because payloads are copied out.
 var readBuffers bufferPool
 
-// maxPooled leaves room for the entry of a request or a source batch of 1 MiB, with its overhead.
+// maxPooled leaves space for the entry of a request or a source batch of 1 MiB, with its overhead.
 const maxPooled = 2 << 20
 
 type bufferPool struct{ pool sync.Pool }

@@ -148,7 +148,7 @@ func TestWithRightChecksumsOnlyAHigherVersionOrAnUnknownFlagIsTooNew(t *testing.
 			return b
 		})
 		if !c.tooNew {
-			requireRefusal(t, img, DamageHeader, c.file)
+			requireRejection(t, img, DamageHeader, c.file)
 			continue
 		}
 		_, err := img.load(true)

@@ -150,7 +150,7 @@ func (c *chainLoader) link(number uint64) (link, error) {
 		return k, err
 	}
 	if number == c.m.newest && len(c.chain) == 0 && damage.Kind == DamageMissing {
-		damage.Err = fmt.Errorf("the mark vouches for it up to index %d", c.m.lastIndex)
+		damage.Err = fmt.Errorf("the mark confirms it up to index %d", c.m.lastIndex)
 	}
 	known, gen := c.m.head, c.m.gen
 	if len(c.chain) > 0 {
@@ -245,7 +245,7 @@ func connect(k *link, next segmentHeader) error {
 	return nil
 }
 
-// agreesWithMark checks the segment that the mark vouches for.
+// agreesWithMark checks the segment that the mark confirms.
 func agreesWithMark(k *link, m mark) error {
 	if k.hdr.number != m.newest {
 		return nil

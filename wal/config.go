@@ -47,7 +47,7 @@ type Config struct {
 	// advance.
 	Spares int
 	// ReserveBytes is the size of a ballast file, default 0 for none. The log
-	// deletes it when the disk is nearly full, to make room for its last
+	// deletes it when the disk is nearly full, to free space for its last
 	// segments.
 	ReserveBytes int64
 	// LowWaterBytes is the free space below which Stats reports LowWater,

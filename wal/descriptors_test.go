@@ -15,16 +15,16 @@ import (
 // A lack of descriptors is not a disk fault, for any file that the log opens. It used to be fatal, and the node
 // exited with the code for "do not restart on this disk".
 func TestTooManyOpenFilesDoNotEndTheLog(t *testing.T) {
-	var refuse atomic.Int64
+	var reject atomic.Int64
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
-		if (op.Kind == errfs.Open || op.Kind == errfs.SyncDir) && refuse.Add(-1) >= 0 {
+		if (op.Kind == errfs.Open || op.Kind == errfs.SyncDir) && reject.Add(-1) >= 0 {
 			return &fs.PathError{Op: "open", Path: op.Path, Err: syscall.EMFILE}
 		}
 		return nil
 	})
 	l := mustOpen(t, fsys)
 	for i := uint64(1); i <= 60; i++ { // a new segment each 7
-		refuse.Store(3)
+		reject.Store(3)
 		require.NoError(t, l.StoreLog(entry(i, 1, 100)))
 	}
 	requireRange(t, l, 1, 60)

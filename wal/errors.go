@@ -18,15 +18,15 @@ var (
 	ErrTooNew = errors.New("wal: format is newer than this program")
 	// ErrInUse is returned if another process has the directory open.
 	ErrInUse = errors.New("wal: directory is in use")
-	// ErrNotContiguous refuses entries that would leave a gap, or overlap.
+	// ErrNotContiguous rejects entries that would leave a gap, or overlap.
 	ErrNotContiguous = errors.New("wal: entries are not contiguous with the log")
 	// ErrInterrupted is returned if the caller cancels a wait.
 	ErrInterrupted = errors.New("wal: wait interrupted")
-	// ErrBelowFloor refuses to delete entries that are still needed (I3).
+	// ErrBelowFloor rejects the deletion of entries that are still needed (I3).
 	ErrBelowFloor = errors.New("wal: range reaches below the floor")
 	// ErrMismatch means that a replacement differs from the lost entry.
 	ErrMismatch = errors.New("wal: not the entry that was lost")
-	// ErrTooLarge refuses an entry above MaxEntryBytes.
+	// ErrTooLarge rejects an entry above MaxEntryBytes.
 	ErrTooLarge = errors.New("wal: entry too large")
 )
 

@@ -224,7 +224,7 @@ const (
 	torn      outcome = "torn"
 	damaged   outcome = "damage that can be repaired"
 	inDoubt   outcome = "damage with an open end"
-	refused   outcome = "rejected"
+	rejected  outcome = "rejected"
 )
 
 // classify opens the changed log strictly and, if that reports damage, tolerantly. It compares both with the list of
@@ -249,7 +249,7 @@ func (sp *specimen) classify() (outcome, error) {
 	}
 	ld, err = load(fsys, testDir, os.O_RDONLY, true, false)
 	if errors.As(err, &damage) {
-		return refused, nil
+		return rejected, nil
 	}
 	if err != nil {
 		return "", err
@@ -313,7 +313,7 @@ func (sp *specimen) classifySegment(name string, at int) (outcome, error) {
 		return "", fmt.Errorf("neither good nor damaged: %w", r.err)
 	}
 	if r = ld.scan(k, true); r.err != nil {
-		return refused, nil
+		return rejected, nil
 	}
 	seg := r.seg
 	if len(seg.damage) == 0 && r.openEnd == nil {
@@ -441,7 +441,7 @@ func TestEachFlippedBitOfALogIsClassified(t *testing.T) {
 		})
 		t.Log(name, counts)
 		require.Zero(t, counts[torn], "a flipped bit is never a torn write")
-		require.Zero(t, counts[refused], name)
+		require.Zero(t, counts[rejected], name)
 		require.Equal(t, name == markName, counts[damaged]+counts[inDoubt] == 0)
 	}
 }
@@ -460,7 +460,7 @@ func TestEachTruncationOfALogIsClassified(t *testing.T) {
 		t.Log(name, "cut short", counts)
 		require.Zero(t, counts[torn], "no crash makes a segment shorter")
 		require.False(t, name == sp.newest && counts[identical] > 0)
-		require.Equal(t, name == markName, counts[refused] > 0)
+		require.Equal(t, name == markName, counts[rejected] > 0)
 
 		counts = sp.each(t, n, 1, func(sp *specimen, from int) (outcome, error) {
 			whole := sp.files[name]
@@ -474,7 +474,7 @@ func TestEachTruncationOfALogIsClassified(t *testing.T) {
 		})
 		t.Log(name, "zeros to the end", counts)
 		require.Equal(t, name == sp.newest, counts[torn] > 0)
-		require.Equal(t, name == markName, counts[refused] > 0)
+		require.Equal(t, name == markName, counts[rejected] > 0)
 	}
 }
 
@@ -488,7 +488,7 @@ func TestEachLostFileOfALogIsClassified(t *testing.T) {
 		require.NoError(t, err, name)
 		switch name {
 		case markName:
-			require.Equal(t, refused, out)
+			require.Equal(t, rejected, out)
 		case sp.newest:
 			require.Equal(t, inDoubt, out)
 		default:

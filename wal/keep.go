@@ -138,7 +138,7 @@ func (l *Log) removeFile(path string) {
 }
 
 // retire disposes of a dropped segment. The mark must no longer require it. The file becomes a spare if there is
-// room, because overwriting existing blocks halves the latency. Otherwise it is removed. A file still held by a
+// space, because overwriting existing blocks halves the latency. Otherwise it is removed. A file still held by a
 // reader is always removed, because it must not be overwritten.
 func (l *Log) retire(seg *segment) {
 	l.placing.Lock() // a repaired file may be about to take this one's place, and is what is found then
@@ -156,7 +156,7 @@ func (l *Log) retire(seg *segment) {
 }
 
 // fullSize reports whether the file is as long as a new one. The header cannot
-// answer that, because a shorter, repaired file may have replaced the original.
+// tell that, because a shorter, repaired file may have replaced the original.
 func (l *Log) fullSize(path string) bool {
 	info, err := l.fs.Stat(path)
 	return err == nil && info.Size() == int64(l.cfg.blocks())*blockSize

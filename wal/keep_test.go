@@ -89,8 +89,8 @@ func TestAStartKeepsTheSparesThatFitAndRemovesOnlyItsOwnLeftovers(t *testing.T) 
 	synctest.Test(t, func(t *testing.T) {
 		sp := writeSpecimen(t)
 		img, zeros := maps.Clone(sp.files), make([]byte, 8*blockSize)
-		strangers := []string{"notes" + tmpSuffix, "wal-1.seg", strings.TrimSuffix(segmentName(99), segmentSuffix), segmentName(0), markName + ".old"}
-		for _, name := range append([]string{spareName(1), spareName(2), spareName(3), spareName(9), segmentName(1)}, strangers...) {
+		unrelated := []string{"notes" + tmpSuffix, "wal-1.seg", strings.TrimSuffix(segmentName(99), segmentSuffix), segmentName(0), markName + ".old"}
+		for _, name := range append([]string{spareName(1), spareName(2), spareName(3), spareName(9), segmentName(1)}, unrelated...) {
 			img[name] = zeros
 		}
 		for _, name := range []string{spareName(1), segmentName(2), spareName(7) + tmpSuffix, reserveName} {
@@ -105,7 +105,7 @@ func TestAStartKeepsTheSparesThatFitAndRemovesOnlyItsOwnLeftovers(t *testing.T) 
 		for _, e := range left {
 			names = append(names, e.Name())
 		}
-		want := slices.Concat(sp.names(), strangers, []string{spareName(2), spareName(3), spareName(9)})
+		want := slices.Concat(sp.names(), unrelated, []string{spareName(2), spareName(3), spareName(9)})
 		require.ElementsMatch(t, want, slices.DeleteFunc(names, func(name string) bool { return name == lockName }))
 		require.Equal(t, Recovery{
 			First: sp.base + 1, Last: sp.last, LastTerm: 3, BaseIndex: sp.base, BaseTerm: 2, Segments: 3, Entries: sp.last - sp.base,

@@ -152,7 +152,7 @@ type Stats struct {
 func (l *Log) IsMonotonic() bool { return true }
 
 // FirstIndex is base + 1, also when the log is empty, with one exception: a
-// log that never held anything (base 0, empty) answers 0, as Raft expects of
+// log that never held anything (base 0, empty) returns 0, as Raft expects of
 // a new store. Raft reads it only to compact (where base+1 > last makes the
 // range empty), in RecoverCluster, and for a metric.
 func (l *Log) FirstIndex() (uint64, error) {
@@ -191,7 +191,7 @@ func (l *Log) Base() (index, term uint64) {
 }
 
 // GetLog reads one entry. Outside [base, last] (and at base 0) it returns
-// exactly raft.ErrLogNotFound, which Raft compares with ==; at base it answers
+// exactly raft.ErrLogNotFound, which Raft compares with ==; at base it returns
 // an empty no-op of the base's term. Data and Extensions are shared: read
 // only. Damage is a *DamageError.
 func (l *Log) GetLog(index uint64, out *raft.Log) error {

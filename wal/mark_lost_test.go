@@ -158,7 +158,7 @@ func TestWithoutAMarkABadTailIsDamageAndNotTorn(t *testing.T) {
 	require.Zero(t, l.Recovery().TornBytes)
 	require.Error(t, l.StoreLog(entry(4, 1, 1)), "nothing is appended behind it")
 	require.NoError(t, l.Close())
-	l, err = Open(testDir, cfg) // the new mark vouches for nothing at the end
+	l, err = Open(testDir, cfg) // the new mark confirms nothing at the end
 	require.NoError(t, err)
 	require.NotEmpty(t, l.Damage())
 	require.NoError(t, l.Close())

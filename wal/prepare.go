@@ -21,7 +21,7 @@ const (
 // preparer keeps segments ready: dropped ones to be used again (keep.go),
 // and when there is none, one of zeros.
 type preparer struct {
-	ready chan spare    // never blocks: room for the bound and one being made
+	ready chan spare    // never blocks: space for the bound and one being made
 	taken chan struct{} // the goroutine: look whether one must be made; capacity 1
 	// waiting: a writer cannot go on without one.
 	waiting atomic.Bool
@@ -171,7 +171,7 @@ func (l *Log) writeZeros(path string, size int64, rest restFunc) (err error) {
 	return nil
 }
 
-// takeSpare returns a prepared segment with room for a batch of that many
+// takeSpare returns a prepared segment with space for a batch of that many
 // blocks. The turn must be held.
 func (l *Log) takeSpare(batchBlocks uint32) (s spare, err error) {
 	if want := batchBlocks + 1; want > l.cfg.blocks() {
@@ -204,7 +204,7 @@ func (l *Log) takeSpare(batchBlocks uint32) (s spare, err error) {
 	return s, err
 }
 
-// whyNoSpare returns the error for a writer that has waited too long for a spare. A full disk still answers, so it
+// whyNoSpare returns the error for a writer that has waited too long for a spare. A full disk still responds, so it
 // does not count as stalled.
 func (l *Log) whyNoSpare() error {
 	if p := l.prep.noSpace.Load(); p != nil {

@@ -138,7 +138,7 @@ func (h *recordHeader) fill(l *raft.Log, payload []byte) {
 	}
 }
 
-// checkEntry refuses an entry that does not fit the format, before anything is written.
+// checkEntry rejects an entry that does not fit the format, before anything is written.
 func checkEntry(l *raft.Log) error {
 	switch {
 	case l.Type == math.MaxUint8:

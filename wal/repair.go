@@ -400,7 +400,7 @@ func (l *Log) GiveUp() error {
 // cutAt opens a segment at index: in a cut, and behind a damaged end that is
 // known to the last entry (kindRecover, nothing is lost by it).
 func (l *Log) cutAt(kind segmentKind, index, prevTerm uint64) error {
-	seg, err := l.openSegment(kind, index, prevTerm, l.holder(index-1), 0)
+	seg, err := l.openSegment(kind, index, prevTerm, l.segmentOf(index-1), 0)
 	if err != nil {
 		return err
 	}

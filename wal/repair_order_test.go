@@ -83,11 +83,11 @@ func TestADamagedEndStaysUntouchedUntilAllOfItCanBeRepaired(t *testing.T) {
 			l := openWith(t, mem, nil)
 			before := takeImage(t, mem)
 			require.ErrorIs(t, c.try(l), c.want, what)
-			var refusal *DamageError
-			require.ErrorAs(t, l.StoreLog(entry(6, 1, 1)), &refusal, what)
+			var rejection *DamageError
+			require.ErrorAs(t, l.StoreLog(entry(6, 1, 1)), &rejection, what)
 			d := l.Damage()[0]
-			require.Equal(t, &DamageError{File: d.File, Offset: d.Offset, Index: d.First, Kind: d.Kind, Err: d.Err}, refusal, what)
-			require.ErrorIs(t, refusal, d.Err)
+			require.Equal(t, &DamageError{File: d.File, Offset: d.Offset, Index: d.First, Kind: d.Kind, Err: d.Err}, rejection, what)
+			require.ErrorIs(t, rejection, d.Err)
 			require.NoError(t, l.Close())
 			require.Equal(t, before, takeImage(t, mem), what)
 		})

@@ -23,7 +23,7 @@ type salvager struct {
 	prevEnd uint32 // position behind the last record found
 }
 
-// salvage is scan for a segment that scan refused with cause.
+// salvage is scan for a segment that scan rejected with cause.
 func (s *scanner) salvage(liveEnd uint64, cause *DamageError) (found, error) {
 	out := found{lastTerm: s.hdr.prevTerm}
 	sv := salvager{scanner: s, out: &out, liveEnd: liveEnd, next: s.hdr.start, prevEnd: blockData}
@@ -283,7 +283,7 @@ func (r *region) block(b uint32) (blockHeader, tag, bool) {
 // and in a block that the file has whole (readRecord wants it so).
 func (r *region) current(pos, n int) bool {
 	for n > 0 {
-		at, room := posRaw(pos)
+		at, space := posRaw(pos)
 		sector := at / sectorSize
 		if int64(r.p)*blockSize+int64(at/blockSize+1)*blockSize > r.sv.fileSize {
 			return false
@@ -291,7 +291,7 @@ func (r *region) current(pos, n int) bool {
 		if _, state := readTag(r.raw[sector*sectorSize:][:sectorSize], r.sv.hdr.gen, r.p*sectorsPerBlock+uint32(sector)); state != sectorCurrent {
 			return false
 		}
-		pos, n = pos+room, n-room
+		pos, n = pos+space, n-space
 	}
 	return true
 }
@@ -326,14 +326,14 @@ func (r *region) resume(pos int) int {
 	return int(r.n) * blockData
 }
 
-// padding: from pos to the end of its block there is room, all of it written
+// padding: from pos to the end of its block there is space, all of it written
 // in this generation, and zero. A record would not be.
 func (r *region) padding(pos int) bool {
-	room := (blockData - pos%blockData) % blockData
-	if room == 0 || !r.current(pos, room) {
+	space := (blockData - pos%blockData) % blockData
+	if space == 0 || !r.current(pos, space) {
 		return false
 	}
-	rest := make([]byte, room)
+	rest := make([]byte, space)
 	gather(rest, r.raw, pos)
 	return isZero(rest)
 }

@@ -170,7 +170,7 @@ func TestABadSegmentHeaderCostsNoEntry(t *testing.T) {
 }
 
 // requireRefusal checks the error of a strict start, and that a walk reports something too.
-func requireRefusal(t *testing.T, img image, kind DamageKind, what string) {
+func requireRejection(t *testing.T, img image, kind DamageKind, what string) {
 	t.Helper()
 	_, err := load(flatFS{files: img}, testDir, os.O_RDONLY, false, false)
 	damage, ok := errors.AsType[*DamageError](err)
@@ -202,7 +202,7 @@ func TestSegmentsThatContradictEachOtherOrTheMarkAreRefused(t *testing.T) {
 		{2, DamageConflict, func(h *segmentHeader) { h.gen++ }},
 		{2, DamageConflict, func(h *segmentHeader) { h.blocks = 10 }},
 	} {
-		requireRefusal(t, y.files.with(segmentName(c.number), func(b []byte) []byte {
+		requireRejection(t, y.files.with(segmentName(c.number), func(b []byte) []byte {
 			var h segmentHeader
 			require.NoError(t, h.decode(b))
 			c.change(&h)
@@ -245,7 +245,7 @@ func TestABatchWithRightChecksumsAndWrongContentIsRefused(t *testing.T) {
 		{1, 1, DamagePayload, record(func(h *recordHeader) { h.payloadCRC++ })},
 	} {
 		for _, number := range []uint64{1, 2} {
-			requireRefusal(t, y.files.with(segmentName(number), func(b []byte) []byte {
+			requireRejection(t, y.files.with(segmentName(number), func(b []byte) []byte {
 				raw, at := b[c.block*blockSize:][:blockSize], tag{gen: uint32(number), start: uint16(c.start)}
 				h, ok := openBlock(raw, number, at, c.block)
 				require.True(t, ok)
@@ -310,7 +310,7 @@ func TestAdjacentHolesAreOneDamageAndSurviveARestart(t *testing.T) {
 	require.Equal(t, []string{"4 6 false"}, lostRanges(damage))
 	require.NoError(t, l.LeaveHoles(6))
 	require.NoError(t, l.Close())
-	requireRefusal(t, takeImage(t, fsys), DamageHole, "holes")
+	requireRejection(t, takeImage(t, fsys), DamageHole, "holes")
 
 	l = openDamaged(t, fsys)
 	require.Equal(t, damage, l.Damage())

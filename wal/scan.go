@@ -158,8 +158,8 @@ func (b *batch) records(visit func(h *recordHeader, pos int) error) error {
 func crcSpan(raw []byte, pos, n int) uint32 {
 	var c uint32
 	for n > 0 {
-		at, room := posRaw(pos)
-		k := min(room, n)
+		at, space := posRaw(pos)
+		k := min(space, n)
 		c = crc32.Update(c, castag, raw[at:at+k])
 		pos, n = pos+k, n-k
 	}

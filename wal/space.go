@@ -51,7 +51,7 @@ func (l *Log) openReserve() error {
 }
 
 // NeedBeside adds bytes to the low-water mark for other users of the disk, such
-// as the next checkpoint and snapshot. The node then refuses new events while
+// as the next checkpoint and snapshot. The node then rejects new events while
 // those still fit.
 func (l *Log) NeedBeside(bytes int64) { l.space.beside.Store(max(0, bytes)) }
 
@@ -62,7 +62,7 @@ func (l *Log) lowWater() int64 { return l.cfg.LowWaterBytes + l.space.beside.Loa
 // log calls it when free space falls to a quarter of its own low-water mark, or
 // when a new segment does not fit. Other users of the disk must leave the
 // released space free (see Stats). The log recreates the file when there is
-// room.
+// space.
 func (l *Log) ReleaseReserve() bool {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
@@ -107,10 +107,10 @@ func (l *Log) checkSpace() {
 	}
 	l.space.free.Store(free)
 	missing := l.cfg.ReserveBytes - l.space.reserve.Load()
-	refused := l.prep.noSpace.Load() != nil || !l.space.quota.IsZero()
+	rejected := l.prep.noSpace.Load() != nil || !l.space.quota.IsZero()
 	// The space needed to restore the ballast does not count as free. A further margin keeps the state from flapping.
 	all := l.lowWater()
-	low := refused || free-missing < all
+	low := rejected || free-missing < all
 	if l.space.low.Load() && !low {
 		low = free-missing < all+all/8
 	}
@@ -119,7 +119,7 @@ func (l *Log) checkSpace() {
 	}
 }
 
-// makeReserve writes the ballast. No room for it is no failure of the log.
+// makeReserve writes the ballast. A lack of space for it is no failure of the log.
 func (l *Log) makeReserve() {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()

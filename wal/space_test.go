@@ -131,7 +131,7 @@ func TestSpaceNeededByOtherFilesRaisesTheLowWaterMark(t *testing.T) {
 
 // refusedSpares returns a log that has used up its spare and is low on space. Its file system reports plenty of room,
 // but refuses new segments while over is set.
-func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats func(what string, ok func(Stats) bool)) {
+func rejectedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats func(what string, ok func(Stats) bool)) {
 	over = new(atomic.Bool)
 	mem := memfs.New()
 	mem.SetCapacity(1 << 30)
@@ -162,7 +162,7 @@ func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats 
 // The file system reports free space, but refuses a segment. New events are then refused while one segment is still
 // ready, so the log does not run out.
 func TestHiddenQuotaStopsNewEventsInTime(t *testing.T) {
-	l, over, stats := refusedSpares(t, syscall.EDQUOT)
+	l, over, stats := rejectedSpares(t, syscall.EDQUOT)
 	over.Store(false)
 	stats("free space again", func(s Stats) bool { return !s.LowWater && s.Spares > 0 })
 	require.NoError(t, l.Close())
@@ -170,7 +170,7 @@ func TestHiddenQuotaStopsNewEventsInTime(t *testing.T) {
 
 // No new file could be created. Then the file of a dropped segment becomes the next spare.
 func TestDroppedSegmentEndsTheLackOfSpace(t *testing.T) {
-	l, _, stats := refusedSpares(t, syscall.ENOSPC)
+	l, _, stats := rejectedSpares(t, syscall.ENOSPC)
 	for range 5 { // so that the segment before is wholly behind the floor
 		require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 10)))
 	}

@@ -234,7 +234,7 @@ func TestRecoverDropsAnySubsetOfSectors(t *testing.T) {
 	}
 }
 
-// Once the mark vouches for the batch, the same tear is damage (I10).
+// Once the mark confirms the batch, the same tear is damage (I10).
 func TestTornBatchBelowTheMarkIsDamage(t *testing.T) {
 	before, after, m, mAfter := threeSegments(t)
 	name, from, to := lastBatch(before, after)

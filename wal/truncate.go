@@ -15,7 +15,7 @@ import (
 //   - A range outside the log is a no-op, because compaction may race with a
 //     snapshot install.
 //
-// It refuses any other range. It also refuses a cut below the floor, because
+// It rejects any other range. It also rejects a cut below the floor, because
 // those entries are committed and still needed (I3).
 func (l *Log) DeleteRange(minIndex, maxIndex uint64) error {
 	if err := l.begin(); err != nil {
@@ -99,7 +99,7 @@ func (l *Log) truncateSuffix(from, floor uint64) error {
 	if err != nil {
 		return err
 	}
-	seg, err := l.openSegment(kindTruncate, from, prevTerm, l.holder(from-1), 0)
+	seg, err := l.openSegment(kindTruncate, from, prevTerm, l.segmentOf(from-1), 0)
 	if err != nil {
 		return err
 	}
@@ -173,9 +173,9 @@ func (l *Log) install(seg *segment, cutTerm *uint64) {
 	}
 }
 
-// holder is the segment of the chain that holds index, nil when index is the
+// segmentOf is the segment of the chain that holds index, nil when index is the
 // base. The turn must be held; base may rise meanwhile (then so does start).
-func (l *Log) holder(index uint64) *segment {
+func (l *Log) segmentOf(index uint64) *segment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if index <= l.mu.base {
@@ -186,7 +186,7 @@ func (l *Log) holder(index uint64) *segment {
 
 // tailOrPrev is the segment that holds the last entry: the tail, or, when that
 // is empty, the one before.
-func (l *Log) tailOrPrev() *segment { return l.holder(l.mu.last) }
+func (l *Log) tailOrPrev() *segment { return l.segmentOf(l.mu.last) }
 
 // termOf is the term of an entry, or of the base.
 func (l *Log) termOf(index uint64) (uint64, error) {

@@ -75,7 +75,7 @@ type walker struct {
 }
 
 // open reads the mark first and the directory second, so that on a live log the
-// mark never vouches for more than is there. A segment that went missing in
+// mark never confirms more than is there. A segment that went missing in
 // between was dropped: try again.
 func (w *walker) open() (c chainLoader, err error) {
 	for range walkTries {

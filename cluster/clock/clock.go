@@ -81,7 +81,7 @@ func (c *Clock) Steer(walls []int64, voters int) {
 	}
 }
 
-// Follow adopts the leader's time from an answer that took roundTrip. It ignores a slow answer that is less
+// Follow adopts the leader's time from a response that took roundTrip. It ignores a slow response that is less
 // precise than the current copy, unless the two contradict each other.
 func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 	c.mu.Lock()

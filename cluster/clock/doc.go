@@ -14,7 +14,7 @@
 // While one node leads, its clock runs with the time since boot, which no step of a wall clock moves. It is
 // slewed by maxSlew at most, and oscillators that a time service disciplines are off by 0.05 % at most.
 //
-// Every other node keeps a copy: the leader's time at the last answer to its report, and the time since
+// Every other node keeps a copy: the leader's time at the last response to its report, and the time since
 // boot that has passed since then. Half the round trip, and maxDrift for the time since, bound how far off
 // a copy is; a Reading carries that bound. A new leader continues from the best reading that a voter has,
 // its own in nearly every case, and never from before the last applied stamp. So a change of leader adds

@@ -90,7 +90,7 @@ func Median(instants []int64) (median int64, near int) {
 	return median, near
 }
 
-// Received adjusts another node's reading for the round trip of its answer.
+// Received adjusts another node's reading for the round trip of its response.
 func (r Reading) Received(roundTrip time.Duration) Reading {
 	r.Time += int64(roundTrip / 2)
 	r.Wall += int64(roundTrip / 2)

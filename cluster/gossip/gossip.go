@@ -57,7 +57,7 @@ type Node struct {
 // forgetAfter is how long a node that died or left is shown.
 const forgetAfter = 24 * time.Hour
 
-// maxNodes limits the known nodes. A packet needs no certificate, so any holder of the key can invent nodes.
+// maxNodes limits the known nodes. A packet needs no certificate, so anyone with the key can invent nodes.
 const maxNodes = 256
 
 // Gossip is this node's memberlist instance. It is safe for concurrent use.
@@ -171,8 +171,8 @@ func (g *Gossip) set(n *memberlist.Node, state State) {
 	}
 }
 
-// makeRoom forgets the node that stopped first, if a new name would exceed maxNodes. It fails if all are alive.
-func (g *Gossip) makeRoom(name string) error {
+// freeSpace forgets the node that stopped first, if a new name would exceed maxNodes. It fails if all are alive.
+func (g *Gossip) freeSpace(name string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if _, known := g.byName[name]; known || len(g.byName) < maxNodes {
@@ -228,7 +228,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if err := d.cfg.Allow(m); err != nil {
 		return err
 	}
-	err = (*Gossip)(d).makeRoom(n.Name)
+	err = (*Gossip)(d).freeSpace(n.Name)
 	if err != nil && d.cfg.Confirmed != nil && d.cfg.Confirmed(m) {
 		return nil
 	}

@@ -46,7 +46,7 @@ func checkKey(key []byte) error {
 }
 
 // Keyring encrypts and signs with its first key, and accepts any of its keys. A node without peers has an
-// empty ring, which refuses everything and stays empty. A Keyring is safe for concurrent use.
+// empty ring, which rejects everything and stays empty. A Keyring is safe for concurrent use.
 type Keyring struct {
 	ring *memberlist.Keyring // nil: no keys
 }

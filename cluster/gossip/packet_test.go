@@ -58,9 +58,9 @@ func requireIgnored(t *testing.T, g *Gossip, conn net.Conn, bad []byte) {
 	buf := make([]byte, maxPacket)
 	n, err := conn.Read(buf)
 	require.NoError(t, err)
-	answer, err := g.cfg.Keys.Open(buf[len(testHeader):n], []byte("prod"))
+	response, err := g.cfg.Keys.Open(buf[len(testHeader):n], []byte("prod"))
 	require.NoError(t, err)
-	require.Contains(t, string(answer), "SeqNo\x01")
+	require.Contains(t, string(response), "SeqNo\x01")
 }
 
 func TestACapturedPacketWithAnotherVersionIsIgnored(t *testing.T) {

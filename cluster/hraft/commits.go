@@ -23,7 +23,7 @@ const quietPause = 250 * time.Millisecond
 
 // progress is what a pipeline knows of its peer.
 type progress struct {
-	unanswered int
+	noResponse int
 	// matched is an empty request that follows the last entry that the peer has confirmed.
 	matched raft.AppendEntriesRequest
 	// told is the highest commit index that was sent, and wanted the one that the peer waits for.
@@ -71,12 +71,12 @@ func (p *pipeline) update(change func(*progress)) {
 func (s *progress) tellable() uint64 { return min(s.wanted, s.matched.PrevLogEntry) }
 
 func (s *progress) sent(q *raft.AppendEntriesRequest) {
-	s.unanswered++
+	s.noResponse++
 	s.told = max(s.told, min(q.LeaderCommitIndex, q.PrevLogEntry+uint64(len(q.Entries))))
 }
 
 func (s *progress) confirmed(q *raft.AppendEntriesRequest) {
-	s.unanswered--
+	s.noResponse--
 	s.matched = *q
 	if n := len(q.Entries); n > 0 {
 		s.matched.PrevLogEntry, s.matched.PrevLogTerm = q.Entries[n-1].Index, q.Entries[n-1].Term
@@ -113,7 +113,7 @@ func (p *pipeline) nextNotice() (q raft.AppendEntriesRequest, ok bool) {
 
 // holdBack delays a request that would tell the peer nothing. It reports whether the request has become needless.
 func (p *pipeline) holdBack(q *raft.AppendEntriesRequest) (needless bool) {
-	if s := p.current(); len(q.Entries) > 0 || s.unanswered > 0 || s.matched.Term == 0 || s.matched.LeaderCommitIndex < q.PrevLogEntry {
+	if s := p.current(); len(q.Entries) > 0 || s.noResponse > 0 || s.matched.Term == 0 || s.matched.LeaderCommitIndex < q.PrevLogEntry {
 		return false
 	}
 	select {

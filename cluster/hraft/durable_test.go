@@ -72,7 +72,7 @@ func TestFollowerSyncsEntriesItAlreadyHasBeforeItAnswers(t *testing.T) {
 			req.Entries = append(req.Entries, &raft.Log{Index: i})
 		}
 		to := make(chan raft.RPCResponse, 1)
-		return tr.answerDurably(raft.RPC{Command: req, RespChan: to}), to
+		return tr.respondDurably(raft.RPC{Command: req, RespChan: to}), to
 	}
 	success := &raft.AppendEntriesResponse{Success: true}
 
@@ -164,12 +164,12 @@ func TestTheTransportAnswersEntriesOnlyWhenTheyAreDurable(t *testing.T) {
 		rpc := <-b.Consumer()
 		rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
 	}()
-	answered := make(chan error, 1)
+	responded := make(chan error, 1)
 	go func() {
 		req := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 8, Entries: []*raft.Log{{Index: 9, Term: 1}}}
-		answered <- a.NetworkTransport.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
+		responded <- a.NetworkTransport.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
 	}()
-	never(t, 100*time.Millisecond, func() bool { return len(answered) > 0 }, "9 is not durable yet")
+	never(t, 100*time.Millisecond, func() bool { return len(responded) > 0 }, "9 is not durable yet")
 	own.sync(9)
-	require.NoError(t, <-answered)
+	require.NoError(t, <-responded)
 }

@@ -13,7 +13,7 @@ const installPatience = 5 * time.Second
 // withIdleTimeout has an installation fail when its sender falls silent. Raft reads a snapshot on its main
 // goroutine and without a deadline: as long as it sits there the node neither votes nor hears another
 // leader. A leader that lost power is found by keep-alive (listener.go); one that is stopped, or hangs on
-// its disk, has a kernel that goes on answering.
+// its disk, has a kernel that goes on responding.
 func (t *Transport) withIdleTimeout(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if !ok || rpc.Reader == nil {

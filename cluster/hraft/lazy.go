@@ -33,7 +33,8 @@ func (l *LazyLog) GetLog(index uint64, e *raft.Log) error {
 	return err
 }
 
-// failed reports whether the log refuses every call. Raft sees that only if the process outlives the node, as in the simulator.
+// failed reports whether the log rejects every call. Raft sees that only if the process outlives the node, as in the
+// simulator.
 func (l *LazyLog) failed() bool {
 	_, err := l.LastIndex()
 	return err != nil

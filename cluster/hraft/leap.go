@@ -38,10 +38,10 @@ func highestTerm(command any) (term uint64) {
 	return term
 }
 
-// checkAnswer returns the error of an RPC, or else an error if the term of its answer leaps.
-func checkAnswer(err error, asked, answered uint64) error {
+// checkResponse returns the error of an RPC, or else an error if the term of its response leaps.
+func checkResponse(err error, asked, responded uint64) error {
 	if err != nil {
 		return err
 	}
-	return checkLeap(asked, answered)
+	return checkLeap(asked, responded)
 }

@@ -12,7 +12,7 @@ import (
 
 func TestARequestWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 	a, b := wired(t, NewLogStore(durableLog{}))
-	received, raw := answerAll(b), a.NetworkTransport
+	received, raw := respondToAll(b), a.NetworkTransport
 	for _, term := range []uint64{maxLeap + 1, math.MaxUint64, maxLeap} {
 		appended := func(req raft.AppendEntriesRequest) error {
 			return raw.AppendEntries("b", "b", &req, &raft.AppendEntriesResponse{})
@@ -50,11 +50,11 @@ func TestAnAnswerWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 			}
 		}
 	}()
-	for _, answered := range []uint64{maxLeap, maxLeap + 1} {
-		term.Store(answered)
+	for _, responded := range []uint64{maxLeap, maxLeap + 1} {
+		term.Store(responded)
 		for name, send := range everyRPC(a, raft.RPCHeader{}) {
 			err := send()
-			require.Equal(t, answered > maxLeap && name != "timeout", err != nil, "%s: %v", name, err) // that answer has no term
+			require.Equal(t, responded > maxLeap && name != "timeout", err != nil, "%s: %v", name, err) // that answer has no term
 		}
 		p, err := a.AppendEntriesPipeline("b", "b")
 		require.NoError(t, err)

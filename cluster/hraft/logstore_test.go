@@ -57,8 +57,8 @@ func TestALogHoldsAnEntryOnlyInItsOwnTerm(t *testing.T) {
 
 func TestOnlyASuccessInTheLeadersTermConfirmsIt(t *testing.T) {
 	for _, c := range []struct {
-		answer raft.AppendEntriesResponse
-		counts bool
+		response raft.AppendEntriesResponse
+		counts   bool
 	}{
 		{raft.AppendEntriesResponse{Term: 3, Success: true}, true},
 		{raft.AppendEntriesResponse{Term: 3}, false},
@@ -66,8 +66,8 @@ func TestOnlyASuccessInTheLeadersTermConfirmsIt(t *testing.T) {
 		{raft.AppendEntriesResponse{Term: 4, Success: true}, false},
 	} {
 		var tr Transport
-		tr.heard("n2", time.Unix(1, 0), &raft.AppendEntriesRequest{Term: 3}, &c.answer)
-		require.Equal(t, c.counts, !tr.Contacts.At("n2", 3).IsZero(), "%+v", c.answer)
+		tr.heard("n2", time.Unix(1, 0), &raft.AppendEntriesRequest{Term: 3}, &c.response)
+		require.Equal(t, c.counts, !tr.Contacts.At("n2", 3).IsZero(), "%+v", c.response)
 	}
 }
 

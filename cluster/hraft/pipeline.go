@@ -7,16 +7,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipeline is one stream of AppendEntries to a peer. It closes at the first unsuccessful answer, because
-// Raft's reader of answers exits there. Raft's sender would otherwise block forever (net_transport.go in
+// pipeline is one stream of AppendEntries to a peer. It closes at the first unsuccessful response, because
+// Raft's reader of responses exits there. Raft's sender would otherwise block forever (net_transport.go in
 // v1.7.3), and the peer would get no more entries from this leader.
 type pipeline struct {
 	raft.AppendPipeline
-	t       *Transport
-	peer    string
-	answers chan raft.AppendFuture
-	done    chan struct{}
-	close   sync.Once
+	t         *Transport
+	peer      string
+	responses chan raft.AppendFuture
+	done      chan struct{}
+	close     sync.Once
 
 	// See commits.go.
 	noticeDue chan struct{}
@@ -25,7 +25,7 @@ type pipeline struct {
 }
 
 func newPipeline(under raft.AppendPipeline, t *Transport, peer string) *pipeline {
-	p := &pipeline{AppendPipeline: under, t: t, peer: peer, answers: make(chan raft.AppendFuture, 1), done: make(chan struct{})}
+	p := &pipeline{AppendPipeline: under, t: t, peer: peer, responses: make(chan raft.AppendFuture, 1), done: make(chan struct{})}
 	p.noticeDue = make(chan struct{}, 1)
 	t.pipelines.Store(p, nil)
 	go p.relay() // both run until Close, which Raft always calls
@@ -33,21 +33,21 @@ func newPipeline(under raft.AppendPipeline, t *Transport, peer string) *pipeline
 	return p
 }
 
-// relay passes answers on in their order.
+// relay passes responses on in their order.
 func (p *pipeline) relay() {
 	defer p.releaseReader()
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
 			if checkLeap(f.Request().Term, f.Response().Term) != nil {
-				f = refusal{}
+				f = rejection{}
 			}
 			over := !f.Response().Success || f.Response().Term > f.Request().Term
 			if !over {
 				p.update(func(s *progress) { s.confirmed(f.Request()) })
 			}
 			select {
-			case p.answers <- f:
+			case p.responses <- f:
 			case <-p.done:
 				return
 			}
@@ -61,28 +61,28 @@ func (p *pipeline) relay() {
 	}
 }
 
-// releaseReader ends Raft's reader of answers with a refusal. Normally the sender stops the reader, but it
+// releaseReader ends Raft's reader of responses with a rejection. Normally the sender stops the reader, but it
 // cannot if LazyLog.GetLog has ended its goroutine.
 func (p *pipeline) releaseReader() {
 	if !p.t.own.Abandoned() {
 		return
 	}
 	select {
-	case <-p.answers: // make room; the node is stopping
+	case <-p.responses: // free a slot; the node is stopping
 	default:
 	}
-	p.answers <- refusal{}
+	p.responses <- rejection{}
 }
 
-type refusal struct{}
+type rejection struct{}
 
-func (refusal) Error() error                          { return raft.ErrPipelineShutdown }
-func (refusal) Start() time.Time                      { return time.Now() }
-func (refusal) Request() *raft.AppendEntriesRequest   { return &raft.AppendEntriesRequest{} }
-func (refusal) Response() *raft.AppendEntriesResponse { return &raft.AppendEntriesResponse{} }
+func (rejection) Error() error                          { return raft.ErrPipelineShutdown }
+func (rejection) Start() time.Time                      { return time.Now() }
+func (rejection) Request() *raft.AppendEntriesRequest   { return &raft.AppendEntriesRequest{} }
+func (rejection) Response() *raft.AppendEntriesResponse { return &raft.AppendEntriesResponse{} }
 
 // Consumer implements raft.AppendPipeline.
-func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
 // Close implements raft.AppendPipeline. It may be called twice.
 func (p *pipeline) Close() (err error) {

@@ -12,7 +12,7 @@ import (
 // Raft stops reading answers after the first failure, but its sender may have sent more by then. The sender used
 // to hang in AppendEntries for ever. That blocked all traffic to the peer, and leaked the goroutine at a stop.
 func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
-	for name, answer := range map[string]raft.AppendEntriesResponse{
+	for name, response := range map[string]raft.AppendEntriesResponse{
 		"rejected":     {Term: 1},
 		"a later term": {Term: 2, Success: true},
 	} {
@@ -31,7 +31,7 @@ func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 				for {
 					select {
 					case rpc := <-to.Consumer():
-						rpc.Respond(&answer, nil)
+						rpc.Respond(&response, nil)
 					case <-over:
 						return
 					}

@@ -9,25 +9,25 @@ import (
 )
 
 // The library keeps its connections until they fail, and backs off after each failure. Closing them for a rotation
-// would delay heartbeats and abort snapshots. Instead, a retired connection refuses the next request before sending
-// any of it. The library drops the connection, and skipRetired repeats the request at once. A pipeline simply ends,
+// would delay heartbeats and abort snapshots. Instead, a retired connection rejects the next request before sending
+// any of it. The library drops the connection, and skipRetired retries the request at once. A pipeline simply ends,
 // and the library opens another.
 
 func (c *trackedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	c.answered.Store(true)
+	c.responded.Store(true)
 	return n, err
 }
 
-// Write takes the first write after an answer for the start of a request.
+// Write takes the first write after a response for the start of a request.
 func (c *trackedConn) Write(p []byte) (int, error) {
-	if c.answered.Swap(false) && peer.Retired(c.Conn) {
+	if c.responded.Swap(false) && peer.Retired(c.Conn) {
 		return 0, peer.ErrRetired
 	}
 	return c.Conn.Write(p)
 }
 
-// skipRetired repeats an RPC until the pool has no retired connection left.
+// skipRetired retries an RPC until the pool has no retired connection left.
 func skipRetired(send func() error) error {
 	for range KeptConnections {
 		if err := send(); !errors.Is(err, peer.ErrRetired) {

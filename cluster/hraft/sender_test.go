@@ -19,7 +19,7 @@ import (
 )
 
 // answerAll stands in for Raft: it accepts every RPC, and counts them.
-func answerAll(tr *Transport) *atomic.Int32 {
+func respondToAll(tr *Transport) *atomic.Int32 {
 	var count atomic.Int32
 	go func() {
 		for {
@@ -63,7 +63,7 @@ func everyRPC(from *Transport, h raft.RPCHeader) map[string]func() error {
 
 func TestAnRPCUnderAnotherNameNeverReachesRaft(t *testing.T) {
 	a, b := wired(t, NewLogStore(durableLog{}))
-	received := answerAll(b)
+	received := respondToAll(b)
 	own, other := []byte("a"), []byte("c")
 	for _, forged := range []raft.RPCHeader{{ID: other, Addr: own}, {ID: own, Addr: other}} {
 		for name, send := range everyRPC(a, forged) {
@@ -88,7 +88,7 @@ func TestARetiredConnectionIsReplacedWithoutAFailedRPC(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	a, b := wired(t, NewLogStore(durableLog{}))
-	answerAll(b)
+	respondToAll(b)
 	l.Handle(peer.KindRaft, b.stream.Serve)
 	var newest net.Conn
 	a.stream.dialNode = func(context.Context, string) (_ net.Conn, err error) {

@@ -161,7 +161,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 	require.NoError(t, s.Close())
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
-	refused := 0
+	rejected := 0
 	try := func(bit int) {
 		broken := bytes.Clone(content)
 		broken[bit/8] ^= 1 << (bit % 8)
@@ -169,7 +169,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 		s, err := OpenStable(datadir.On(nil, dir), false, func(code int, err error) { t.Errorf("bit %d: fatal %v", bit, err) })
 		if err != nil {
 			require.ErrorIs(t, err, datadir.ErrDamaged, "bit %d", bit)
-			refused++
+			rejected++
 			return
 		}
 		term, err := s.GetUint64([]byte("CurrentTerm"))
@@ -195,7 +195,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 			try(at*4096*8 + bit)
 		}
 	}
-	require.Greater(t, refused, 300)
+	require.Greater(t, rejected, 300)
 }
 
 // I10: the store detects any flipped bit of a vote, and a value under the wrong key.

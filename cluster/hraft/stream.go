@@ -137,7 +137,7 @@ type trackedConn struct {
 	once   sync.Once
 	closed chan struct{}
 
-	answered atomic.Bool // a read has returned since the last write
+	responded atomic.Bool // a read has returned since the last write
 }
 
 func (c *trackedConn) Close() error {

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transferPatience is how long a leader may refuse everything because "leadership is being handed over".
+// transferPatience is how long a leader may reject everything because "leadership is being handed over".
 // The library gives a transfer one election timeout.
 const transferPatience = 10 * time.Second
 
@@ -18,10 +18,10 @@ var ErrTransferHung = errors.New("a handover of leadership hangs in the Raft lib
 // TransferGuard detects a hung leadership transfer. It is not safe for concurrent use.
 type TransferGuard struct{ since time.Time }
 
-// Hangs records Raft's latest answer. It reports whether all answers were "in progress" for
+// Hangs records Raft's latest result. It reports whether all results were "in progress" for
 // transferPatience.
-func (g *TransferGuard) Hangs(answer error, now time.Time) bool {
-	if !errors.Is(answer, raft.ErrLeadershipTransferInProgress) {
+func (g *TransferGuard) Hangs(response error, now time.Time) bool {
+	if !errors.Is(response, raft.ErrLeadershipTransferInProgress) {
 		g.since = time.Time{}
 		return false
 	}

@@ -30,13 +30,13 @@ const KeptConnections = 3
 //   - A server's address is its voter id, because Raft stores votes by address.
 //   - AppendEntries is cut to a byte limit. Raft continues after the last entry sent.
 //   - While a local write hangs for over silentAfter, nothing is sent, so the others elect a new leader.
-//   - Outgoing commit indexes and successful answers cover only durable entries (I1; LogStore.StoreLogs).
+//   - Outgoing commit indexes and successful responses cover only durable entries (I1; LogStore.StoreLogs).
 //   - An incoming commit index counts only up to the request's last entry (matched).
 //   - A snapshot install fails if its sender stops sending (idle.go).
-//   - The Node can answer an RPC itself and can forbid vote requests.
+//   - The Node can respond to an RPC itself and can forbid vote requests.
 //   - Traffic to a joining node is paced (pace.go), and payloads are read only when sent (lazy.go).
-//   - Entries for an unreachable peer wait until it answers a heartbeat (await).
-//   - A request or an answer whose term leaps is refused (leap.go).
+//   - Entries for an unreachable peer wait until it responds to a heartbeat (await).
+//   - A request or a response whose term leaps is rejected (leap.go).
 //   - A follower that waits for a commit learns of it at once, and an idle one gets few requests (commits.go).
 type Transport struct {
 	*raft.NetworkTransport
@@ -65,8 +65,8 @@ type Node interface {
 	Leads(peer string, term uint64) bool
 	// IsLearner reports whether peer is a member without a vote.
 	IsLearner(peer string) bool
-	// Filter sees each incoming RPC first. If it answers the RPC, Raft never sees it.
-	Filter(rpc raft.RPC) (answered bool)
+	// Filter sees each incoming RPC first. If it responds to the RPC, Raft never sees it.
+	Filter(rpc raft.RPC) (responded bool)
 	// SendingSnapshot announces the start of a snapshot transfer to peer.
 	SendingSnapshot(peer string)
 }
@@ -116,7 +116,7 @@ func (t *Transport) forward() {
 				continue
 			}
 			matched(rpc)
-			rpc = t.answerDurably(rpc)
+			rpc = t.respondDurably(rpc)
 			select {
 			case t.consumer <- rpc:
 			case <-t.done:
@@ -144,26 +144,26 @@ func (t *Transport) bound(args *raft.AppendEntriesRequest) {
 	args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.own.Durable())
 }
 
-// answerDurably delays a success until the log is durable up to the request's last entry. A former leader may
+// respondDurably delays a success until the log is durable up to the request's last entry. A former leader may
 // already hold these entries unsynced, and Raft does not store them again. One check on arrival is enough, because
 // such entries predate the request, and Raft stores all others with an fsync.
-func (t *Transport) answerDurably(rpc raft.RPC) raft.RPC {
+func (t *Transport) respondDurably(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok || len(req.Entries) == 0 || !t.own.Unsynced() {
 		return rpc
 	}
 	last, to := req.Entries[len(req.Entries)-1].Index, rpc.RespChan
-	answer := make(chan raft.RPCResponse, 1)
-	rpc.RespChan = answer
+	response := make(chan raft.RPCResponse, 1)
+	rpc.RespChan = response
 	t.wg.Go(func() {
 		select {
-		case a := <-answer:
+		case a := <-response:
 			if resp, ok := a.Response.(*raft.AppendEntriesResponse); ok && resp.Success && a.Error == nil {
 				if err := t.own.AwaitDurable(last, t.done); err != nil {
 					a = raft.RPCResponse{Error: err}
 				}
 			}
-			to <- a // has room, as for Raft itself
+			to <- a // has capacity, as for Raft itself
 		case <-t.done:
 		}
 	})
@@ -194,7 +194,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	for !t.own.Silent() {
 		start := time.Now()
 		err := skipRetired(func() error { return t.NetworkTransport.AppendEntries(id, target, args, resp) })
-		if err = checkAnswer(err, args.Term, resp.Term); err == nil {
+		if err = checkResponse(err, args.Term, resp.Term); err == nil {
 			t.heard(string(id), start, args, resp)
 			return nil
 		}
@@ -212,7 +212,7 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 
 const awaitPause = 20 * time.Millisecond
 
-// await waits, for entries that could not be sent, until the peer has answered a heartbeat that was sent
+// await waits, for entries that could not be sent, until the peer has responded to a heartbeat that was sent
 // after the attempt; false when this node leads no more, or the peer is none. Raft itself would try again
 // and again with pauses that grow to 10 s, and sit in one of them when the peer is back: heartbeats, whose
 // pauses are short, are the better sign.
@@ -271,7 +271,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	}
 	data = &pauseWhenStalledReader{Reader: data, silent: t.own.Silent}
 	err := skipRetired(func() error { return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data) })
-	return checkAnswer(err, args.Term, resp.Term)
+	return checkResponse(err, args.Term, resp.Term)
 }
 
 // RequestVote implements raft.Transport.
@@ -280,7 +280,7 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, arg
 		return err
 	}
 	err := overLiveConnection(func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
-	return checkAnswer(err, args.Term, resp.Term)
+	return checkResponse(err, args.Term, resp.Term)
 }
 
 // RequestPreVote implements raft.WithPreVote.
@@ -289,7 +289,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 		return err
 	}
 	err := overLiveConnection(func() error { return t.NetworkTransport.RequestPreVote(id, target, args, resp) })
-	return checkAnswer(err, args.Term, resp.Term)
+	return checkResponse(err, args.Term, resp.Term)
 }
 
 // overLiveConnection asks again while the connection turns out to be one that was kept from before the
@@ -328,8 +328,8 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// contacts remembers, per peer and term, when the newest accepted request was *sent*. A lease must count from then,
-// because a late answer to an old request proves nothing about the present.
+// contacts remembers, per peer and term, when the newest accepted request was *sent*. The leader lease must count from then,
+// because a late response to an old request proves nothing about the present.
 type contacts struct {
 	mu   sync.Mutex
 	term uint64

@@ -31,12 +31,12 @@ func (f *flood) Accept() (net.Conn, error) {
 
 func TestAFloodOfConnectionsIsAcceptedAtAFixedRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		strangers := &flood{}
-		l := &Listener{ln: strangers, endpoint: plainEndpoint(t), logger: slog.New(slog.DiscardHandler)}
+		outsiders := &flood{}
+		l := &Listener{ln: outsiders, endpoint: plainEndpoint(t), logger: slog.New(slog.DiscardHandler)}
 		l.mu.conns = newConnTable()
 		l.wg.Go(l.run)
 		time.Sleep(time.Second)
-		require.InDelta(t, acceptsPerSecond, strangers.accepted.Load(), acceptBurst+1)
+		require.InDelta(t, acceptsPerSecond, outsiders.accepted.Load(), acceptBurst+1)
 		l.wg.Wait()
 	})
 }

@@ -24,7 +24,7 @@ type CallError struct {
 	Node, Method string
 	// Started is false only when the other node certainly did not begin to work on the request.
 	Started bool
-	// Remote is true when the other node answered, with this error.
+	// Remote is true when the other node responded, with this error.
 	Remote bool
 	Err    error
 }
@@ -42,7 +42,7 @@ var (
 	ErrBusy = errors.New("too many requests")
 	// ErrNoMethod means that the other node does not know the method.
 	ErrNoMethod = errors.New("no such method")
-	// ErrConnClosed means that the connection ended before the answer arrived.
+	// ErrConnClosed means that the connection ended before the response arrived.
 	ErrConnClosed = errors.New("connection lost")
 	errAbandoned  = errors.New("the leader changed before the response arrived")
 )
@@ -53,7 +53,7 @@ type Lane uint8
 // The lanes.
 const (
 	LaneControl Lane = iota // small requests
-	LaneBulk                // proposals, and requests with large bodies or answers
+	LaneBulk                // proposals, and requests with large bodies or responses
 )
 
 type laneKey struct {
@@ -73,7 +73,7 @@ type Client struct {
 		closed bool
 		lanes  map[laneKey]*peerConn
 		dials  map[laneKey]*dialling
-		// A retired connection closes after its last answer.
+		// A retired connection closes after its last response.
 		retired []*peerConn
 	}
 }
@@ -86,7 +86,7 @@ func NewClient(dial func(ctx context.Context, node string) (net.Conn, error)) *C
 	return c
 }
 
-// Call sends one request. It returns when the answer arrives, the context ends or the connection breaks.
+// Call sends one request. It returns when the response arrives, the context ends or the connection breaks.
 // Every error is a *CallError.
 func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []byte) ([]byte, error) {
 	fail := func(started bool, err error) ([]byte, error) {
@@ -115,7 +115,7 @@ func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []b
 	case a := <-reply:
 		return a.result(node, method)
 	case <-pc.done:
-		select { // the answer may have arrived just before
+		select { // the response may have arrived just before
 		case a := <-reply:
 			return a.result(node, method)
 		default:
@@ -135,7 +135,7 @@ func TimeLeft(ctx context.Context) time.Duration {
 	return DefaultCall
 }
 
-func (a answer) result(node, method string) ([]byte, error) {
+func (a response) result(node, method string) ([]byte, error) {
 	e := &CallError{Node: node, Method: method}
 	switch a.status {
 	case statusOK:
@@ -144,7 +144,7 @@ func (a answer) result(node, method string) ([]byte, error) {
 		e.Err = ErrBusy
 	case statusUnknown:
 		e.Err = ErrNoMethod
-	case statusRefused:
+	case statusRejected:
 		e.Remote, e.Err = true, fmt.Errorf("%w: %s", ErrForbidden, strings.TrimPrefix(string(a.body), ErrForbidden.Error()+" "))
 	case statusAbandoned:
 		e.Started, e.Err = true, errAbandoned
@@ -157,7 +157,7 @@ func (a answer) result(node, method string) ([]byte, error) {
 }
 
 // register reserves a request id on the lane's connection, and dials if needed.
-func (c *Client) register(ctx context.Context, key laneKey, method string) (*peerConn, uint64, chan answer, error) {
+func (c *Client) register(ctx context.Context, key laneKey, method string) (*peerConn, uint64, chan response, error) {
 	for {
 		pc, err := c.conn(ctx, key)
 		if err != nil {
@@ -296,7 +296,7 @@ func (p *peerConn) broken() bool {
 	}
 }
 
-func (p *peerConn) register(method string) (uint64, chan answer, error) {
+func (p *peerConn) register(method string) (uint64, chan response, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.retired {
@@ -306,15 +306,15 @@ func (p *peerConn) register(method string) (uint64, chan answer, error) {
 		return 0, nil, ErrBusy
 	}
 	p.mu.next++
-	reply := make(chan answer, 1)
+	reply := make(chan response, 1)
 	p.mu.waiting[p.mu.next] = waitingCall{method, reply}
 	return p.mu.next, reply, nil
 }
 
-// waitingCall is a request without an answer yet. Only the goroutine that removes it from the map may reply.
+// waitingCall is a request without a response yet. Only the goroutine that removes it from the map may reply.
 type waitingCall struct {
 	method string
-	reply  chan answer // capacity 1
+	reply  chan response // capacity 1
 }
 
 // Abandon fails the waiting calls of one method to one node, with an unknown outcome. Other calls continue.
@@ -326,7 +326,7 @@ func (c *Client) Abandon(node, method string) {
 		for id, call := range pc.mu.waiting {
 			if call.method == method {
 				delete(pc.mu.waiting, id)
-				call.reply <- answer{id: id, status: statusAbandoned}
+				call.reply <- response{id: id, status: statusAbandoned}
 			}
 		}
 		pc.mu.Unlock()
@@ -374,7 +374,7 @@ func (p *peerConn) read() {
 		if err != nil {
 			return
 		}
-		a, err := parseAnswer(b)
+		a, err := parseResponse(b)
 		if err != nil {
 			return
 		}

@@ -2,7 +2,7 @@
 //
 // An Endpoint dials and listens. It authenticates every connection before use: with TLS if that is
 // configured, and always with the gossip key (handshake.go). The connection's header names its purpose: Raft,
-// requests, a hello or gossip. A Client sends requests to other nodes, and a Server answers them. Each
+// requests, a hello or gossip. A Client sends requests to other nodes, and a Server responds to them. Each
 // request names a method, has a deadline, and carries the grant of the user who caused it.
 //
 // The package limits connections (in total, per address and per node), requests in progress, and the size of

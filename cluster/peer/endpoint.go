@@ -44,7 +44,7 @@ func NewEndpoint(network vnet.Network, keys *gossip.Keyring, tls TLS, logger *sl
 // presented the certificate of node h.To, or of any node of the cluster if h.To is empty.
 //
 // In the mode accept, Dial falls back to plaintext if the other side hangs up on the TLS handshake. It never falls
-// back after a refused certificate, so that the operator sees the mistake before switching to require.
+// back after a rejected certificate, so that the operator sees the mistake before switching to require.
 func (e *Endpoint) Dial(ctx context.Context, addr string, h Header) (net.Conn, error) {
 	port := e.tls.Raft
 	if h.Kind == KindHello || h.Kind == KindGossip {

@@ -19,7 +19,7 @@ func TestPeerMessagesMatchTheirFixtures(t *testing.T) {
 	require.NoError(t, (&request{id: 7, millis: 1500, method: "cluster.propose", grant: []byte("grant"), body: []byte("command")}).writeTo(w))
 	require.NoError(t, w.Flush())
 	w = bufio.NewWriter(&a)
-	require.NoError(t, (&answer{id: 7, status: statusOK, body: []byte("result")}).writeTo(w))
+	require.NoError(t, (&response{id: 7, status: statusOK, body: []byte("result")}).writeTo(w))
 	require.NoError(t, w.Flush())
 	h := Header{Kind: KindPeer, Group: 0, Cluster: fixedID(101), From: "n1", To: "n2"}
 	dialler, acceptor := fixedID(1), fixedID(51)
@@ -76,6 +76,6 @@ func FuzzFrames(f *testing.F) {
 			return
 		}
 		parseRequest(frame)
-		parseAnswer(frame)
+		parseResponse(frame)
 	})
 }

@@ -8,29 +8,29 @@ import (
 	"io"
 )
 
-// Peer requests and their answers share a connection; the id pairs them, so answers come in any order.
+// Peer requests and their responses share a connection; the id pairs them, so responses come in any order.
 //
 //	request  +--------+------+-----+------------+------------+-----------+--------+-------+------+
 //	         | length | 1    | id  | timeout ms | method len | grant len | method | grant | body |
 //	         | u32    | u8   | u64 | u32        | u8         | u16       |        |       |      |
 //	         +--------+------+-----+------------+------------+-----------+--------+-------+------+
-//	answer   +--------+------+-----+--------+------+
+//	response +--------+------+-----+--------+------+
 //	         | length | 2    | id  | status | body |
 //	         | u32    | u8   | u64 | u8     |      |
 //	         +--------+------+-----+--------+------+
 //
-// Integers are little-endian, and length counts the bytes after it. Unless the status is ok, the body of an
-// answer is the error text.
+// Integers are little-endian, and length counts the bytes after it. Unless the status is ok, the body of a
+// response is the error text.
 const (
-	frameRequest = 1
-	frameAnswer  = 2
-	maxFrame     = 16 << 20
+	frameRequest  = 1
+	frameResponse = 2
+	maxFrame      = 16 << 20
 
-	statusOK      = 0
-	statusError   = 1 // the handler failed
-	statusBusy    = 2 // not started: too many requests at once
-	statusUnknown = 3 // not started: no such method
-	statusRefused = 4 // not started: the grant is refused
+	statusOK       = 0
+	statusError    = 1 // the handler failed
+	statusBusy     = 2 // not started: too many requests at once
+	statusUnknown  = 3 // not started: no such method
+	statusRejected = 4 // not started: the grant is rejected
 
 	statusAbandoned = 255 // local only: the caller stopped waiting
 
@@ -63,15 +63,15 @@ func (q *request) writeTo(w *bufio.Writer) error {
 	return err
 }
 
-type answer struct {
+type response struct {
 	id     uint64
 	status uint8
 	body   []byte
 }
 
-func (a *answer) writeTo(w *bufio.Writer) error {
+func (a *response) writeTo(w *bufio.Writer) error {
 	b := binary.LittleEndian.AppendUint32(w.AvailableBuffer(), uint32(10+len(a.body)))
-	b = append(b, frameAnswer)
+	b = append(b, frameResponse)
 	b = binary.LittleEndian.AppendUint64(b, a.id)
 	b = append(b, a.status)
 	if _, err := w.Write(b); err != nil {
@@ -132,9 +132,9 @@ func parseRequest(b []byte) (request, error) {
 	}, nil
 }
 
-func parseAnswer(b []byte) (answer, error) {
-	if len(b) < 10 || b[0] != frameAnswer {
-		return answer{}, fmt.Errorf("%w: not a response (%d bytes)", ErrFrame, len(b))
+func parseResponse(b []byte) (response, error) {
+	if len(b) < 10 || b[0] != frameResponse {
+		return response{}, fmt.Errorf("%w: not a response (%d bytes)", ErrFrame, len(b))
 	}
-	return answer{id: binary.LittleEndian.Uint64(b[1:]), status: b[9], body: b[10:]}, nil
+	return response{id: binary.LittleEndian.Uint64(b[1:]), status: b[9], body: b[10:]}, nil
 }

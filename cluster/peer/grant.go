@@ -8,12 +8,12 @@ import (
 
 // A grant identifies the user behind a request. It is opaque to this package. The caller puts it into the
 // context, and it travels to the node that carries the request out. That node checks it again, so a removed
-// user is refused wherever the request arrived. A node's own requests carry no grant.
+// user is rejected wherever the request arrived. A node's own requests carry no grant.
 
 // maxGrant bounds the bytes of a grant.
 const maxGrant = 4 << 10
 
-// ErrForbidden means that the executing node refused the request. Nothing was done.
+// ErrForbidden means that the executing node rejected the request. Nothing was done.
 var ErrForbidden = errors.New("forbidden")
 
 type grantKey struct{}
@@ -43,7 +43,7 @@ type Request struct {
 	Body    []byte // must not be modified or retained
 }
 
-// Admit returns an error that wraps ErrForbidden if admit refuses the request. A nil admit accepts everything.
+// Admit returns an error that wraps ErrForbidden if admit rejects the request. A nil admit accepts everything.
 func Admit(admit func(Request) error, q Request, node string) error {
 	if admit == nil {
 		return nil

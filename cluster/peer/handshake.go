@@ -45,7 +45,7 @@ const (
 var ErrUnproven = errors.New("the other node closed the connection during the handshake; possible causes: " +
 	"TLS settings (docs/operate/tls.md), another cluster or node id, or an incompatible version, such as a build before 0.3.0 (docs/operate/upgrade.md)")
 
-// ErrSilent means that the other side accepted the connection but did not answer in time.
+// ErrSilent means that the other side accepted the connection but did not respond in time.
 var ErrSilent = errors.New("the other side accepted the connection but did not respond")
 
 // signed returns the message that one side's proof covers.
@@ -86,15 +86,15 @@ func introduce(conn net.Conn, keys *gossip.Keyring, h Header) ([]byte, error) {
 	if _, err := conn.Write(append(h.encode(), ours[:]...)); err != nil {
 		return nil, fmt.Errorf("write connection header: %w", err)
 	}
-	answer := make([]byte, nonceSize+gossip.ProofSize)
-	if _, err := io.ReadFull(conn, answer); errors.Is(err, os.ErrDeadlineExceeded) {
+	response := make([]byte, nonceSize+gossip.ProofSize)
+	if _, err := io.ReadFull(conn, response); errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, err
 	} else if err != nil {
 		// Not wrapped, because callers take io.EOF for a stale pooled connection and retry.
 		return nil, fmt.Errorf("%w: %v", ErrUnproven, err)
 	}
-	theirs := answer[:nonceSize]
-	key, err := keys.Check(signed(acceptorLabel, h, ours[:], theirs), answer[nonceSize:])
+	theirs := response[:nonceSize]
+	key, err := keys.Check(signed(acceptorLabel, h, ours[:], theirs), response[nonceSize:])
 	if err != nil {
 		conn.Write(make([]byte, gossip.ProofSize)) // lets the other node log the reason, too
 		return nil, fmt.Errorf("the other node's proof: %w", err)

@@ -131,20 +131,20 @@ func TestProofCannotBeReused(t *testing.T) {
 	opening := said[:len(said)-gossip.ProofSize]
 
 	// attempt opens a connection with the given bytes, and derives its answer from the acceptor's bytes.
-	attempt := func(opening []byte, answer func(nonce, proof []byte) []byte) error {
+	attempt := func(opening []byte, respond func(nonce, proof []byte) []byte) error {
 		near, far := tcpPair(t)
 		far.SetDeadline(time.Now().Add(5 * time.Second))
 		go func() { _, _, err := receive(far, keys, anyHeader); far.Close(); done <- err }()
 		_, err := near.Write(opening)
 		require.NoError(t, err)
-		if answer == nil { // that was all
+		if respond == nil { // that was all
 			near.(*net.TCPConn).CloseWrite()
 		}
 		b := make([]byte, nonceSize+gossip.ProofSize)
 		if _, err := io.ReadFull(near, b); err == nil {
-			near.Write(answer(b[:nonceSize], b[nonceSize:]))
+			near.Write(respond(b[:nonceSize], b[nonceSize:]))
 		}
-		if answer != nil {
+		if respond != nil {
 			near.(*net.TCPConn).CloseWrite()
 		}
 		return <-done
@@ -186,9 +186,9 @@ func (r *recorder) Write(b []byte) (int, error) {
 
 // A node of a version without proofs is refused in both directions, and the error names the reason.
 func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
-	refused := make(chan string, 1)
+	rejected := make(chan string, 1)
 	l, err := plainEndpoint(t).Listen("raft", "127.0.0.1:0", Policy{
-		Allowed: anyHeader, Rejected: func(reason, _ string) { refused <- reason }})
+		Allowed: anyHeader, Rejected: func(reason, _ string) { rejected <- reason }})
 	require.NoError(t, err)
 	defer l.Close()
 	conn, err := net.Dial("tcp", l.ln.Addr().String())
@@ -198,7 +198,7 @@ func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 	require.NoError(t, err)
 	_, err = conn.Write(old)
 	require.NoError(t, err)
-	require.Equal(t, "version", <-refused)
+	require.Equal(t, "version", <-rejected)
 
 	near, far := tcpPair(t)
 	go func() { io.ReadFull(far, make([]byte, headerFixed)); far.Close() }() // as a node of another version does

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/formats"
 )
 
-// Every connection starts with a header. The acceptor closes the connection without an answer if it refuses
+// Every connection starts with a header. The acceptor closes the connection without a response if it rejects
 // the header. Otherwise both sides go on to prove a gossip key (handshake.go).
 //
 //	+--------+---------+------+-------+------------+----------+--------+--------+------+----+
@@ -20,7 +20,7 @@ import (
 //	+--------+---------+------+-------+------------+----------+--------+--------+------+----+
 //
 // Integers are little-endian, and the CRC covers all other fields. `to` is the intended node, and any other
-// node refuses the connection. So votes and entries never reach the wrong node after two nodes swap
+// node rejects the connection. So votes and entries never reach the wrong node after two nodes swap
 // addresses. group is reserved and must be 0.
 const (
 	headerMagic   = "PSTK"

@@ -26,7 +26,7 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interva
 type Policy struct {
 	// Allowed checks a header before this side proves its gossip key.
 	Allowed func(Header) error
-	// Refused reports a connection that points to a misconfigured node. reason is "key", "tls" or "version", and
+	// Rejected reports a connection that points to a misconfigured node. reason is "key", "tls" or "version", and
 	// why is a sentence for the operator. Anyone who reaches the port can cause calls. It may be nil.
 	Rejected func(reason, why string)
 }
@@ -64,7 +64,7 @@ func (e *ListenError) Unwrap() error { return e.Err }
 
 // Listen opens the port named "raft" or "gossip". Every error is a *ListenError.
 func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
-	cfg := net.ListenConfig{KeepAlive: -1} // serve turns it on, so that a stranger costs four system calls less
+	cfg := net.ListenConfig{KeepAlive: -1} // serve turns it on, so that an unauthenticated caller costs four system calls less
 	ln, err := e.network.Listen(cfg, addr)
 	if err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: err}
@@ -144,18 +144,18 @@ func (l *Listener) serve(p *inbound) {
 	}
 }
 
-// report passes on the refusals that an operator can act on.
+// report passes on the rejections that an operator can act on.
 func (l *Listener) report(remote net.Addr, err error) {
-	switch refused := l.policy.Rejected; {
-	case refused == nil:
+	switch rejected := l.policy.Rejected; {
+	case rejected == nil:
 	case errors.Is(err, ErrVersion):
-		refused("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+
+		rejected("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+
 			"the two cannot be in one cluster (docs/operate/upgrade.md)", remote, err))
 	case errors.Is(err, gossip.ErrKey):
-		refused("key", fmt.Sprintf("a connection from %s proved no gossip key of this node: "+
+		rejected("key", fmt.Sprintf("a connection from %s proved no gossip key of this node: "+
 			"cluster.gossip_keys must be the same on all nodes", remote))
 	case errors.Is(err, certs.ErrPlaintext), errors.Is(err, certs.ErrCertificate):
-		refused("tls", fmt.Sprintf("connection from %s: %.500v (docs/operate/tls.md)", remote, err))
+		rejected("tls", fmt.Sprintf("connection from %s: %.500v (docs/operate/tls.md)", remote, err))
 	}
 }
 

@@ -22,16 +22,16 @@ const (
 	ManySlots = 2048 // for proposals
 )
 
-// Handler answers one request from the node from. It may keep body.
+// Handler responds to one request from the node from. It may keep body.
 type Handler func(ctx context.Context, from string, body []byte) ([]byte, error)
 
-// Server answers requests from other nodes. Each method has slots of its own, so that nothing can starve a lease
-// renewal. The server refuses a request at once if it gets no slot. It is safe for concurrent use.
+// Server responds to requests from other nodes. Each method has slots of its own, so that nothing can starve an owner lease
+// renewal. The server rejects a request at once if it gets no slot. It is safe for concurrent use.
 type Server struct {
 	ctx     context.Context
 	node    string
 	admit   func(Request) error    // nil admits every request
-	holders func(Request) []string // see Slots; may be nil
+	owners  func(Request) []string // see Slots; may be nil
 	workers *loop.Workers
 
 	mu struct {
@@ -45,10 +45,10 @@ type method struct {
 	slots *Slots
 }
 
-// NewServer returns a server whose requests end with ctx. admit may refuse a request; nil accepts all. holders names
+// NewServer returns a server whose requests end with ctx. admit may reject a request; nil accepts all. owners names
 // the clients for which a request takes its slot; nil names none. Neither may block.
-func NewServer(ctx context.Context, node string, admit func(Request) error, holders func(Request) []string) *Server {
-	s := &Server{ctx: ctx, node: node, admit: admit, holders: holders, workers: loop.NewWorkers(FewSlots)}
+func NewServer(ctx context.Context, node string, admit func(Request) error, owners func(Request) []string) *Server {
+	s := &Server{ctx: ctx, node: node, admit: admit, owners: owners, workers: loop.NewWorkers(FewSlots)}
 	s.mu.methods = map[string]method{}
 	return s
 }
@@ -73,11 +73,11 @@ func (s *Server) method(name string) (method, bool) {
 	return m, ok
 }
 
-// Serve reads requests until the connection breaks. Requests in progress then finish, but their answers are
+// Serve reads requests until the connection breaks. Requests in progress then finish, but their responses are
 // lost.
 func (s *Server) Serve(conn net.Conn, h Header) {
 	r := bufio.NewReaderSize(conn, 64<<10)
-	out := &answerWriter{frames: newFrameWriter(conn)}
+	out := &responseWriter{frames: newFrameWriter(conn)}
 	for {
 		b, err := readFrame(r)
 		if err != nil {
@@ -90,13 +90,13 @@ func (s *Server) Serve(conn net.Conn, h Header) {
 		out.owed.Add(1)
 		m, ok := s.method(q.method)
 		if !ok {
-			out.send(answer{id: q.id, status: statusUnknown, body: []byte(q.method)})
+			out.send(response{id: q.id, status: statusUnknown, body: []byte(q.method)})
 			continue
 		}
 		asked := Request{From: h.From, Method: q.method, Grant: q.grant, Body: q.body}
-		leave, ok := m.slots.Enter(1, h.From, s.holdersOf(asked))
+		leave, ok := m.slots.Enter(1, h.From, s.ownersOf(asked))
 		if !ok {
-			out.send(answer{id: q.id, status: statusBusy, body: []byte("too many requests")})
+			out.send(response{id: q.id, status: statusBusy, body: []byte("too many requests")})
 			continue
 		}
 		s.workers.Go(func() {
@@ -106,34 +106,34 @@ func (s *Server) Serve(conn net.Conn, h Header) {
 	}
 }
 
-func (s *Server) holdersOf(q Request) []string {
-	if s.holders == nil {
+func (s *Server) ownersOf(q Request) []string {
+	if s.owners == nil {
 		return nil
 	}
-	return s.holders(q)
+	return s.owners(q)
 }
 
-func (s *Server) run(fn Handler, asked Request, q request) answer {
+func (s *Server) run(fn Handler, asked Request, q request) response {
 	timeout := time.Duration(q.millis) * time.Millisecond
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, MaxTimeout))
 	defer cancel()
 	if err := Admit(s.admit, asked, s.node); err != nil {
-		return answer{id: q.id, status: statusRefused, body: []byte(err.Error())}
+		return response{id: q.id, status: statusRejected, body: []byte(err.Error())}
 	}
 	body, err := fn(WithGrant(ctx, q.grant), asked.From, q.body)
 	if err != nil {
-		return answer{id: q.id, status: statusError, body: []byte(err.Error())}
+		return response{id: q.id, status: statusError, body: []byte(err.Error())}
 	}
-	return answer{id: q.id, status: statusOK, body: body}
+	return response{id: q.id, status: statusOK, body: body}
 }
 
-// answerWriter sends the answers of one connection.
-type answerWriter struct {
+// responseWriter sends the responses of one connection.
+type responseWriter struct {
 	frames *frameWriter
-	owed   atomic.Int64 // requests without an answer
+	owed   atomic.Int64 // requests without a response
 }
 
-func (o *answerWriter) send(a answer) {
+func (o *responseWriter) send(a response) {
 	if len(a.body)+10 > maxFrame {
 		a.status, a.body = statusError, []byte("response too large")
 	}

@@ -6,10 +6,10 @@ import (
 	"penstock/internal/fairshare"
 )
 
-// Slots bounds the requests in progress, by their number or their bytes. It refuses instead of waiting.
+// Slots bounds the requests in progress, by their number or their bytes. It rejects a request instead of waiting.
 //
 // Requests for clients and the nodes' own requests each have the whole limit, so no client can keep a node from
-// committing its outcomes. Within each, the holders have shares (package fairshare). It is safe for concurrent use.
+// committing its outcomes. Within each, callers and channels have quotas (package fairshare). It is safe for concurrent use.
 type Slots struct {
 	limit int64
 
@@ -19,7 +19,7 @@ type Slots struct {
 
 type usage struct {
 	used int64
-	held map[string]int64 // by holder, while it has a request in progress
+	held map[string]int64 // by owner, while it has a request in progress
 }
 
 // NewSlots returns slots for a total amount of limit.
@@ -27,31 +27,31 @@ func NewSlots(limit int64) *Slots {
 	return &Slots{limit: limit, clients: usage{held: map[string]int64{}}, nodes: usage{held: map[string]int64{}}}
 }
 
-// Enter takes an amount for a request, and counts it for each of holders. Without holders, the request is the node's
+// Enter takes an amount for a request, and counts it for each of owners. Without owners, the request is the node's
 // own. If Enter reports true, the caller must call leave once.
-func (s *Slots) Enter(amount int64, node string, holders []string) (leave func(), ok bool) {
+func (s *Slots) Enter(amount int64, node string, owners []string) (leave func(), ok bool) {
 	of := &s.clients
-	if len(holders) == 0 {
-		of, holders = &s.nodes, []string{node}
+	if len(owners) == 0 {
+		of, owners = &s.nodes, []string{node}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, h := range holders {
+	for _, h := range owners {
 		if !(fairshare.Use{Limit: s.limit, Used: of.used, Own: of.held[h]}).Fits(amount) {
 			return nil, false
 		}
 	}
-	of.add(holders, amount)
+	of.add(owners, amount)
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		of.add(holders, -amount)
+		of.add(owners, -amount)
 	}, true
 }
 
-func (u *usage) add(holders []string, amount int64) {
+func (u *usage) add(owners []string, amount int64) {
 	u.used += amount
-	for _, h := range holders {
+	for _, h := range owners {
 		if u.held[h] += amount; u.held[h] == 0 {
 			delete(u.held, h)
 		}

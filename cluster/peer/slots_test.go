@@ -9,7 +9,7 @@ import (
 )
 
 func TestNoCallerOrChannelTakesAllSlots(t *testing.T) {
-	for name, holders := range map[string]func(i int) []string{
+	for name, owners := range map[string]func(i int) []string{
 		"one caller with many channels": func(i int) []string { return []string{"eve", fmt.Sprint("channel ", i)} },
 		"one channel with many callers": func(i int) []string { return []string{fmt.Sprint("caller ", i), "spam"} },
 		"eight of each":                 func(i int) []string { return []string{fmt.Sprint("caller ", i%8), fmt.Sprint("channel ", i%8)} },
@@ -17,7 +17,7 @@ func TestNoCallerOrChannelTakesAllSlots(t *testing.T) {
 		s := NewSlots(ManySlots)
 		var taken []func()
 		for i := range 2 * ManySlots {
-			if leave, ok := s.Enter(1, "n2", holders(i)); ok {
+			if leave, ok := s.Enter(1, "n2", owners(i)); ok {
 				taken = append(taken, leave)
 			}
 		}

@@ -32,17 +32,17 @@ func newCA() *certs.Authority { return must(certs.NewAuthority("prod", tomorrow)
 // tlsNode is an endpoint with one open port, which echoes.
 type tlsNode struct {
 	*Endpoint
-	t        *testing.T
-	id       string
-	dir      certs.Directory
-	store    *certs.Store
-	listener *Listener
-	refusals chan string
+	t          *testing.T
+	id         string
+	dir        certs.Directory
+	store      *certs.Store
+	listener   *Listener
+	rejections chan string
 }
 
 // newTLSNode gives the mode to the named port only, so that a mix-up of the ports fails the tests.
 func newTLSNode(t *testing.T, id, port string, mode certs.Mode, ca *certs.Authority) *tlsNode {
-	n := &tlsNode{t: t, id: id, dir: certs.Directory(t.TempDir()), refusals: make(chan string, 16)}
+	n := &tlsNode{t: t, id: id, dir: certs.Directory(t.TempDir()), rejections: make(chan string, 16)}
 	n.writeFiles(ca)
 	n.store = must(certs.Open(certs.Files{Cert: n.dir.Cert(id), Key: n.dir.Key(id), CA: n.dir.Cert(certs.CAName)},
 		certs.Identity{Cluster: "prod", Kind: certs.Node, Name: id}))
@@ -52,7 +52,7 @@ func newTLSNode(t *testing.T, id, port string, mode certs.Mode, ca *certs.Author
 	}
 	n.Endpoint = NewEndpoint(vnet.OS, testRing(t, testKey), ports, slog.New(slog.DiscardHandler))
 	n.listener = must(n.Listen(port, "127.0.0.1:0", Policy{
-		Allowed: anyHeader, Rejected: func(reason, why string) { n.refusals <- reason + ": " + why },
+		Allowed: anyHeader, Rejected: func(reason, why string) { n.rejections <- reason + ": " + why },
 	}))
 	for _, kind := range []Kind{KindRaft, KindPeer, KindHello, KindGossip} {
 		n.listener.Handle(kind, func(conn net.Conn, _ Header) { io.Copy(conn, conn) })
@@ -118,7 +118,7 @@ func TestNeighbouringModesConnectAndPreferTLS(t *testing.T) {
 				require.Equal(t, want[i][j], got, "kind %d from %s to %s", kind, from.id, to.id)
 			}
 		}
-		require.Regexp(t, "^tls: .*does not use TLS", <-nodes[2].refusals)
+		require.Regexp(t, "^tls: .*does not use TLS", <-nodes[2].rejections)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestANodeAcceptsNoImpostorEvenWithTheGossipKey(t *testing.T) {
 			_, err := introduce(conn, testRing(t, testKey), testHeader)
 			conn.Close()
 			require.Error(t, err, reason)
-			require.Regexp(t, "^tls: .*"+reason, <-n.refusals)
+			require.Regexp(t, "^tls: .*"+reason, <-n.rejections)
 		}
 	}
 }
@@ -194,15 +194,15 @@ func TestSilentAndStalledConnectionsHoldNothing(t *testing.T) {
 	t.Parallel()
 	ca := newCA()
 	a, b := newTLSNode(t, "a", "raft", certs.Require, ca), newTLSNode(t, "b", "raft", certs.Require, ca)
-	var strangers []net.Conn
+	var outsiders []net.Conn
 	for i := range maxHandshakes + 20 {
 		conn := must(net.Dial("tcp", b.addr()))
 		defer conn.Close()
 		conn.Write([]byte{0x16, 3, 1}[:i%4])
-		strangers = append(strangers, conn)
+		outsiders = append(outsiders, conn)
 	}
 	member := must(a.connect(b, KindRaft))
-	for _, conn := range strangers {
+	for _, conn := range outsiders {
 		conn.SetDeadline(time.Now().Add(time.Minute))
 		_, err := io.Copy(io.Discard, conn)
 		require.NotErrorIs(t, err, os.ErrDeadlineExceeded, "the node hangs up")

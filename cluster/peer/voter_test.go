@@ -19,16 +19,16 @@ func TestANodeCanClaimOnlyVoterIDsOfItsOwnName(t *testing.T) {
 
 // A caller may repeat a request that was not started, so any doubt must count as started.
 func TestACallerTakesOnlyARefusalForProofThatNothingWasDone(t *testing.T) {
-	started := func(a answer) bool {
+	started := func(a response) bool {
 		_, err := a.result("n2", "test")
 		var failed *CallError
 		require.ErrorAs(t, err, &failed)
 		return failed.Started
 	}
-	require.False(t, started(answer{status: statusBusy}))
-	require.False(t, started(answer{status: statusUnknown}))
-	require.False(t, started(answer{status: statusRefused}))
-	require.True(t, started(answer{status: statusError}))
-	require.True(t, started(answer{status: statusAbandoned}))
-	require.True(t, started(answer{status: 99}))
+	require.False(t, started(response{status: statusBusy}))
+	require.False(t, started(response{status: statusUnknown}))
+	require.False(t, started(response{status: statusRejected}))
+	require.True(t, started(response{status: statusError}))
+	require.True(t, started(response{status: statusAbandoned}))
+	require.True(t, started(response{status: 99}))
 }

@@ -106,11 +106,11 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 		if err != nil {
 			return err
 		}
-		answer, err := decodeRepairAnswer(b)
+		response, err := decodeRepairResponse(b)
 		if err != nil {
 			return err
 		}
-		good := w.accept(answer, from)
+		good := w.accept(response, from)
 		if len(good) > 0 {
 			if err := r.putBack(ctx, good, w.openEnd && from > w.first); err != nil {
 				return fmt.Errorf("entries %d to %d: %w", good[0].Index, good[len(good)-1].Index, err)
@@ -118,10 +118,10 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 			r.repaired.Add(float64(len(good)))
 			r.logger.Warn("damaged entries repaired", "peer", node, "first", good[0].Index, "last", good[len(good)-1].Index, "entries", len(good))
 		}
-		if answer.next <= from || w.openEnd && from+uint64(len(good)) != answer.next {
+		if response.next <= from || w.openEnd && from+uint64(len(good)) != response.next {
 			return nil // nothing more there, or a gap
 		}
-		from = answer.next
+		from = response.next
 	}
 	return nil
 }
@@ -142,15 +142,15 @@ func (r *Repairer) putBack(ctx context.Context, entries []*raft.Log, appended bo
 }
 
 // accept returns the entries that are proven to be the lost ones. For an open end it stops at the first gap.
-func (w *wanted) accept(answer *repairAnswer, from uint64) (good []*raft.Log) {
-	for _, e := range answer.entries {
+func (w *wanted) accept(response *repairResponse, from uint64) (good []*raft.Log) {
+	for _, e := range response.entries {
 		d, known := w.known[e.Index]
 		switch {
 		case e.Index < w.first || e.Index > w.last:
 		case w.openEnd && e.Index != from+uint64(len(good)):
 			return good
 		case known && (d.Term != e.Term || d.PayloadCRC != payloadCRC(e)):
-		case !known && !answer.anchored && e.Index > answer.committed:
+		case !known && !response.anchored && e.Index > response.committed:
 		default:
 			good = append(good, e)
 		}
@@ -168,7 +168,7 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 	if err != nil {
 		return nil, err
 	}
-	out := repairAnswer{committed: r.node.Committed(), next: q.from}
+	out := repairResponse{committed: r.node.Committed(), next: q.from}
 	if q.anchor > 0 {
 		term, err := r.replica.Log.RawTermOf(q.anchor)
 		out.anchored = err == nil && term == q.anchorTerm
@@ -188,7 +188,7 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 		case err != nil:
 			return nil, fmt.Errorf("read entry %d: %w", i, err)
 		}
-		if size += entryHeader + len(e.Data) + len(e.Extensions); size > maxAnswerBytes && len(out.entries) > 0 {
+		if size += entryHeader + len(e.Data) + len(e.Extensions); size > maxResponseBytes && len(out.entries) > 0 {
 			break
 		}
 		out.entries = append(out.entries, e)

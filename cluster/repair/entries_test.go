@@ -46,20 +46,20 @@ func TestANodeTakesOnlyEntriesThatAreProvenToBeItsLostOnes(t *testing.T) {
 	}
 	span, end := wanted{first: 5, last: 7}, wanted{first: 5, last: 7, openEnd: true}
 	for name, c := range map[string]struct {
-		wanted wanted
-		answer repairAnswer
-		taken  []*raft.Log
+		wanted   wanted
+		response repairResponse
+		taken    []*raft.Log
 	}{
-		"no proof":           {span, repairAnswer{committed: 4, entries: entries(5, 6)}, nil},
-		"committed in part":  {span, repairAnswer{committed: 6, entries: entries(5, 6, 7)}, entries(5, 6)},
-		"a shared anchor":    {span, repairAnswer{anchored: true, entries: entries(4, 5, 7, 8)}, entries(5, 7)},
-		"the same header":    {header(2, "x"), repairAnswer{entries: entries(5)}, entries(5)},
-		"another term":       {header(1, "x"), repairAnswer{anchored: true, committed: 9, entries: entries(5)}, nil},
-		"another payload":    {header(2, "y"), repairAnswer{anchored: true, committed: 9, entries: entries(5)}, nil},
-		"an end with a gap":  {end, repairAnswer{committed: 9, entries: entries(5, 7)}, entries(5)},
-		"an uncommitted end": {end, repairAnswer{committed: 5, entries: entries(5, 6)}, entries(5)},
+		"no proof":           {span, repairResponse{committed: 4, entries: entries(5, 6)}, nil},
+		"committed in part":  {span, repairResponse{committed: 6, entries: entries(5, 6, 7)}, entries(5, 6)},
+		"a shared anchor":    {span, repairResponse{anchored: true, entries: entries(4, 5, 7, 8)}, entries(5, 7)},
+		"the same header":    {header(2, "x"), repairResponse{entries: entries(5)}, entries(5)},
+		"another term":       {header(1, "x"), repairResponse{anchored: true, committed: 9, entries: entries(5)}, nil},
+		"another payload":    {header(2, "y"), repairResponse{anchored: true, committed: 9, entries: entries(5)}, nil},
+		"an end with a gap":  {end, repairResponse{committed: 9, entries: entries(5, 7)}, entries(5)},
+		"an uncommitted end": {end, repairResponse{committed: 5, entries: entries(5, 6)}, entries(5)},
 	} {
-		require.Equal(t, c.taken, c.wanted.accept(&c.answer, 5), name)
+		require.Equal(t, c.taken, c.wanted.accept(&c.response, 5), name)
 	}
 }
 
@@ -97,10 +97,10 @@ func TestAPeerConfirmsOnlyAnAnchorThatItHolds(t *testing.T) {
 		q := logRequest{from: 3, to: 5, anchor: anchor[0], anchorTerm: anchor[1]}
 		b, err := repairerOf().serveLogRead(t.Context(), "n2", q.encode())
 		require.NoError(t, err)
-		got, err := decodeRepairAnswer(b)
+		got, err := decodeRepairResponse(b)
 		require.NoError(t, err)
 		entries := []*raft.Log{{Index: 4, Term: 2}, {Index: 5, Term: 2}} // the base is no entry
-		require.Equal(t, &repairAnswer{anchored: holds, committed: 4, next: 6, entries: entries}, got, "%v", anchor)
+		require.Equal(t, &repairResponse{anchored: holds, committed: 4, next: 6, entries: entries}, got, "%v", anchor)
 	}
 }
 

@@ -62,10 +62,10 @@ func New(rep *replica.Replica, node Node, client *peer.Client, server *peer.Serv
 // Close closes the snapshots that peers are reading. Stop the server first.
 func (r *Repairer) Close() { r.fetches.closeAll() }
 
-// AtStartup makes one attempt to repair the log from nodes, the peers that have answered. It returns a
+// AtStartup makes one attempt to repair the log from nodes, the peers that have responded. It returns a
 // description of the obstacle if the caller should try again, or "" once Raft can start on the log.
 //
-// Entries are given up when every voter has answered without them. If patient is false, silent voters and
+// Entries are given up when every voter has responded without them. If patient is false, silent voters and
 // failed requests no longer delay that.
 func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) (waiting string, err error) {
 	failed := r.repair(ctx, nodes)

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	methodLogRead  = "cluster.log-read"
-	maxAnswerBytes = 4 << 20 // of entries in one answer; one entry always fits
-	wireVersion    = 1
-	answerHeader   = 24
-	entryHeader    = 33
+	methodLogRead    = "cluster.log-read"
+	maxResponseBytes = 4 << 20 // of entries in one response; one entry always fits
+	wireVersion      = 1
+	responseHeader   = 24
+	entryHeader      = 33
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -50,7 +50,7 @@ func decodeLogRequest(b []byte) (q logRequest, err error) {
 	return q, nil
 }
 
-// repairAnswer holds as many of the readable entries as fit, in order. The sender continues at next.
+// repairResponse holds as many of the readable entries as fit, in order. The sender continues at next.
 //
 //	+---------+--------+-----------+------+-----------------------------------------------------------------------------+--------+
 //	| version | flags  | committed | next | entries                                                                     | crc32c |
@@ -58,14 +58,14 @@ func decodeLogRequest(b []byte) (q logRequest, err error) {
 //	+---------+--------+-----------+------+-----------------------------------------------------------------------------+--------+
 //
 // flags: 1 = the anchor is here. at is unix nanoseconds, 0 for not set. The CRC covers all before it.
-type repairAnswer struct {
+type repairResponse struct {
 	anchored  bool
 	committed uint64
 	next      uint64
 	entries   []*raft.Log
 }
 
-func (l *repairAnswer) encode() []byte {
+func (l *repairResponse) encode() []byte {
 	b := binary.LittleEndian.AppendUint32(nil, wireVersion)
 	flags := uint32(0)
 	if l.anchored {
@@ -90,8 +90,8 @@ func (l *repairAnswer) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-func decodeRepairAnswer(b []byte) (*repairAnswer, error) {
-	if len(b) < answerHeader+4 {
+func decodeRepairResponse(b []byte) (*repairResponse, error) {
+	if len(b) < responseHeader+4 {
 		return nil, fmt.Errorf("%w: %d bytes of entries", peer.ErrFrame, len(b))
 	}
 	end := len(b) - 4
@@ -101,11 +101,11 @@ func decodeRepairAnswer(b []byte) (*repairAnswer, error) {
 	if v := binary.LittleEndian.Uint32(b); v != wireVersion {
 		return nil, fmt.Errorf("%w: entries of version %d", peer.ErrFrame, v)
 	}
-	l := &repairAnswer{
+	l := &repairResponse{
 		anchored:  binary.LittleEndian.Uint32(b[4:])&1 != 0,
 		committed: binary.LittleEndian.Uint64(b[8:]), next: binary.LittleEndian.Uint64(b[16:]),
 	}
-	for b = b[answerHeader:end]; len(b) > 0; {
+	for b = b[responseHeader:end]; len(b) > 0; {
 		if len(b) < entryHeader {
 			return nil, fmt.Errorf("%w: entry cut short", peer.ErrFrame)
 		}

@@ -16,7 +16,7 @@ import (
 func fixtures(*testing.T) map[string][]byte {
 	return map[string][]byte{
 		"log-request": logRequest{from: 3, to: 9, anchor: 10, anchorTerm: 2}.encode(),
-		"log-entries": (&repairAnswer{anchored: true, committed: 9, next: 5, entries: []*raft.Log{
+		"log-entries": (&repairResponse{anchored: true, committed: 9, next: 5, entries: []*raft.Log{
 			{Index: 3, Term: 2, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: time.Unix(1700000000, 5)},
 			{Index: 4, Term: 2, Type: raft.LogNoop}}}).encode(),
 	}
@@ -38,13 +38,13 @@ func TestRepairMessagesRoundTrip(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, b, q.encode())
 		case "log-entries":
-			l, err := decodeRepairAnswer(b)
+			l, err := decodeRepairResponse(b)
 			require.NoError(t, err)
 			require.Equal(t, b, l.encode())
 			for i := range b { // no byte of it may change
 				broken := bytes.Clone(b)
 				broken[i] ^= 1
-				_, err := decodeRepairAnswer(broken)
+				_, err := decodeRepairResponse(broken)
 				require.Error(t, err, "byte %d", i)
 			}
 		}
@@ -52,10 +52,10 @@ func TestRepairMessagesRoundTrip(t *testing.T) {
 }
 
 func FuzzRepairAnswer(f *testing.F) {
-	f.Add((&repairAnswer{committed: 9, next: 5, entries: []*raft.Log{{Index: 3, Term: 2, Data: []byte("data")}}}).encode())
+	f.Add((&repairResponse{committed: 9, next: 5, entries: []*raft.Log{{Index: 3, Term: 2, Data: []byte("data")}}}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)) // get past it
-		if l, err := decodeRepairAnswer(b); err == nil {
+		if l, err := decodeRepairResponse(b); err == nil {
 			for _, e := range l.entries {
 				require.LessOrEqual(t, len(e.Data)+len(e.Extensions), len(b))
 			}

@@ -88,7 +88,7 @@ func (r *Replica) resumeInstall() error {
 	return nil
 }
 
-// checkLog raises the doubt if the log was cut or its end is damaged. A single node refuses any blocking damage.
+// checkLog raises the doubt if the log was cut or its end is damaged. A single node rejects any blocking damage.
 func (r *Replica) checkLog() error {
 	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) { // no entry is affected, and the repairer retries
 		r.Logger.Warn("no disk space to repair the log; will retry", "error", err)
@@ -187,7 +187,7 @@ func (r *Replica) coverEnd() error {
 	return r.Snapshots.CatchUpFrom(newest, end.Index, end.Term, until)
 }
 
-// CheckTerm refuses a stable store whose term is older than the log's. A term is durable before its entries, so
+// CheckTerm rejects a stable store whose term is older than the log's. A term is durable before its entries, so
 // the file must be an old copy, with an old vote. A node that may take a new voter id does so instead.
 func (r *Replica) CheckTerm() error {
 	end, err := r.LogEnd()

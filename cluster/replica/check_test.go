@@ -87,13 +87,13 @@ func TestAStartingNodeNoticesEverythingThatItsLogLacks(t *testing.T) {
 }
 
 func TestTheOnlyVoterRefusesALogThatEndsBeforeItsMembers(t *testing.T) {
-	for index, refused := range map[uint64]bool{50: false, 51: true} {
+	for index, rejected := range map[uint64]bool{50: false, 51: true} {
 		r := replicaOf(t, &fakeLog{last: 50, term: 3}, 0, 50)
 		conf := votersOf("n1", "n2")
 		conf.Servers[1].Suffrage = raft.Nonvoter
 		require.NoError(t, r.Peers.Configure(conf, index))
 		_, err := r.Check()
-		require.Equal(t, refused, err != nil, "%v", err)
+		require.Equal(t, rejected, err != nil, "%v", err)
 	}
 }
 

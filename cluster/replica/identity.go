@@ -32,7 +32,7 @@ type Identity struct {
 	ClusterName string   `json:"cluster_name"`
 	ClusterID   uid.ID   `json:"cluster_id"`
 	Bootstrap   []string `json:"bootstrap,omitempty"`
-	// Supersedes are the ids this cluster had before it was recovered with a majority lost; nodes of those are refused.
+	// Supersedes are the ids this cluster had before it was recovered with a majority lost; nodes of those are rejected.
 	Supersedes []uid.ID `json:"supersedes,omitempty"`
 	// Voter is the voter id, unless that is the bare NodeID. NewVoter means that this process created it.
 	Voter    string `json:"voter,omitempty"`
@@ -46,7 +46,7 @@ type IdentityFile struct {
 	id   Identity
 }
 
-// ReadIdentity reads the identity of dir. It refuses a directory of another node or cluster.
+// ReadIdentity reads the identity of dir. It rejects a directory of another node or cluster.
 func ReadIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
 	f := newIdentityFile(dir)
 	err := f.file.Load(&f.id)

@@ -10,7 +10,7 @@ import (
 )
 
 // Rebuild replaces identity, vote, peers and snapshots, so that the node starts as the only voter of the cluster
-// id, with a term above the given one. It is safe to repeat after a crash.
+// id, with a term above the given one. It is safe to run again after a crash.
 //
 // Forgetting a vote is safe only because no other voter exists. The caller guarantees that the log is complete
 // and committed, and that no other process uses the same terms.

@@ -41,7 +41,7 @@ type Snapshot interface {
 // Config describes the data directory to open. All fields are required.
 type Config struct {
 	Dir          datadir.Dir
-	NodeID, Name string // of the node and its cluster; a directory with other names is refused
+	NodeID, Name string // of the node and its cluster; a directory with other names is rejected
 	Single       bool   // the node is configured as a cluster of one
 	Certified    bool   // peers prove their names with certificates, so a node may return under a new voter id
 	Logger       *slog.Logger
@@ -146,7 +146,7 @@ func (r *Replica) openSnapshots() (err error) {
 	return nil
 }
 
-// checkFresh refuses a directory that has a log or a state but no cluster: the identity was replaced under them.
+// checkFresh rejects a directory that has a log or a state but no cluster: the identity was replaced under them.
 func (r *Replica) checkFresh() error {
 	last, err := r.Log.LastIndex()
 	if err != nil {

@@ -56,7 +56,7 @@ func Plan(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, erro
 }
 
 // Recover makes the node the only voter of a cluster with a new id, and keeps its log and state. It is safe to
-// repeat after a crash. Raft must not have run since the log was opened.
+// run again after a crash. Raft must not have run since the log was opened.
 func Recover(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, error) {
 	r, err := openRecovering(cfg, log, sm)
 	if err != nil {
@@ -103,7 +103,7 @@ func (r *recovering) rewriteLog() (err error) {
 	return err
 }
 
-// do changes the directory. The new cluster id comes first, so that nodes of the old cluster are refused.
+// do changes the directory. The new cluster id comes first, so that nodes of the old cluster are rejected.
 //
 //	new cluster id → new files → no installation → damage removed → doubt ended → term raised
 //	→ entry that makes this node the only voter → peer store

@@ -34,7 +34,7 @@ func MarkerFile(dataDir datadir.Dir) datadir.Sealed {
 	return dataDir.Sealed("install", markerMagic, markerVersion)
 }
 
-// CompleteInstall finishes an installation. It can be repeated after a crash at any step:
+// CompleteInstall finishes an installation. It can run again after a crash at any step:
 //
 //	reset the log to the label → restore the state → remove other snapshots → mark as catching up
 //

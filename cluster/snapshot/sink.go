@@ -14,16 +14,16 @@ var (
 
 // Sink receives one snapshot. It is an installation unless Local is called first.
 type Sink struct {
-	store   *Store
-	w       *snapWriter
-	tmp     string
-	gen     uint64
-	Meta    Meta
-	isLocal bool
-	head    []byte // the state header of an installation, until it is whole
-	Fetched bool   // requested by a node without usable state; accepted even if the log holds the label
-	done    bool
-	refused error
+	store    *Store
+	w        *snapWriter
+	tmp      string
+	gen      uint64
+	Meta     Meta
+	isLocal  bool
+	head     []byte // the state header of an installation, until it is whole
+	Fetched  bool   // requested by a node without usable state; accepted even if the log holds the label
+	done     bool
+	rejected error
 }
 
 // Local announces a snapshot of this node's own state at (index, term). gen is the store's generation from before
@@ -47,15 +47,15 @@ func (k *Sink) Write(p []byte) (int, error) {
 	return k.w.Write(p)
 }
 
-// begin looks at the first bytes of an installation, and refuses one that would take this node backwards.
+// begin looks at the first bytes of an installation, and rejects one that would take this node backwards.
 func (k *Sink) begin(p []byte) error {
 	if k.head == nil && !k.Fetched {
-		if k.refused = k.store.admit(k.Meta.LabelIndex, k.Meta.LabelTerm); k.refused != nil {
-			k.store.logger.Error("rejecting an unnecessary snapshot", "label", k.Meta.LabelIndex, "error", k.refused)
+		if k.rejected = k.store.admit(k.Meta.LabelIndex, k.Meta.LabelTerm); k.rejected != nil {
+			k.store.logger.Error("rejecting an unnecessary snapshot", "label", k.Meta.LabelIndex, "error", k.rejected)
 		}
 	}
-	if k.refused != nil {
-		return k.refused
+	if k.rejected != nil {
+		return k.rejected
 	}
 	k.head = append(k.head, p[:min(len(p), StateHeaderLen-len(k.head))]...)
 	if len(k.head) < StateHeaderLen {

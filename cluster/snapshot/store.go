@@ -52,7 +52,7 @@ type Store struct {
 		sync.Mutex
 		snaps  []*Meta // newest state first
 		marker *Marker
-		gen    uint64 // raised by each installation: a local snapshot begun before it is refused
+		gen    uint64 // raised by each installation: a local snapshot begun before it is rejected
 		tmp    uint64
 	}
 }
@@ -215,7 +215,7 @@ func (s *Store) Behind() (uint64, bool) {
 	return s.mu.snaps[KeepSnapshots-1].StateIndex, true
 }
 
-// Generation rises with each installation. A snapshot that was begun in an earlier one is refused.
+// Generation rises with each installation. A snapshot that was begun in an earlier one is rejected.
 func (s *Store) Generation() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -334,7 +334,7 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf ra
 	}, nil
 }
 
-// forwardLocked refuses a local snapshot if it is no newer than the stored ones, or was begun before an
+// forwardLocked rejects a local snapshot if it is no newer than the stored ones, or was begun before an
 // installation.
 func (s *Store) forwardLocked(m *Meta, gen uint64) error {
 	if gen != s.mu.gen || len(s.mu.snaps) > 0 && s.mu.snaps[0].StateIndex >= m.StateIndex {

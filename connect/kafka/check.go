@@ -137,7 +137,7 @@ func checkGroup(ctx context.Context, client *kgo.Client, group string) error {
 	return err
 }
 
-// checkTransactionalID asks for a producer with a timeout of 0. Kafka tests the ACL Write before it refuses that.
+// checkTransactionalID asks for a producer with a timeout of 0. Kafka tests the ACL Write before it rejects that.
 func checkTransactionalID(ctx context.Context, client *kgo.Client, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID = &id

@@ -86,7 +86,7 @@ type checkpoint struct {
 func (k checkpoint) encode(cursors map[partition]*cursor) (encoded []byte, complete bool) {
 	k.Last = nil
 	encoded, _ = json.Marshal(k) // strings and numbers cannot fail
-	room := (pluginv1.MaxCheckpointBytes - len(encoded) - len(`,"last":""`)) / 4 * 3
+	space := (pluginv1.MaxCheckpointBytes - len(encoded) - len(`,"last":""`)) / 4 * 3
 	topics := slices.Sorted(maps.Keys(k.URIs))
 	complete = true
 	for _, p := range slices.SortedFunc(maps.Keys(cursors), comparePartitions) {
@@ -98,7 +98,7 @@ func (k checkpoint) encode(cursors map[partition]*cursor) (encoded []byte, compl
 		for _, n := range [...]int64{int64(topic), int64(p.number), c.next, int64(c.last.epoch), int64(c.last.sum)} {
 			k.Last = binary.AppendVarint(k.Last, n)
 		}
-		if len(k.Last) > room {
+		if len(k.Last) > space {
 			k.Last = k.Last[:before]
 			complete = false
 			break

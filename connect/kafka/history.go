@@ -171,11 +171,11 @@ func (s *source) otherHistory(ctx context.Context, c *cursor, batch *kmsg.FetchR
 	var req kadm.OffsetForLeaderEpochRequest
 	req.Add(c.topic, c.number, c.last.epoch)
 	all, err := kadm.NewClient(s.client).OffsetForLeaderEpoch(ctx, req)
-	answer := all[c.topic][c.number]
-	if err = cmp.Or(err, answer.Err); err != nil {
+	response := all[c.topic][c.number]
+	if err = cmp.Or(err, response.Err); err != nil {
 		return "", fmt.Errorf("look up the leader epochs of partition %v: %w", c.partition, err)
 	}
-	if answer.EndOffset < c.next {
+	if response.EndOffset < c.next {
 		return fmt.Sprintf("leader epoch %d no longer reaches offset %d", c.last.epoch, c.next-1), nil
 	}
 	return "", nil
@@ -207,7 +207,7 @@ func (s *source) fetchBatch(ctx context.Context, p partition, offset int64) (*km
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err == nil && (len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0) {
-		err = kerr.ThrottlingQuotaExceeded // such an answer is empty
+		err = kerr.ThrottlingQuotaExceeded // such a response is empty
 	}
 	if err == nil {
 		err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)

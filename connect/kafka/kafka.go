@@ -107,7 +107,7 @@ func (c connection) check(ctx context.Context, more func(context.Context, *kgo.C
 	return append(findings, more(ctx, client)...)
 }
 
-// beforeDeadline leaves time for an answer, because the node kills a plugin that misses the deadline of a call.
+// beforeDeadline leaves time for a response, because the node kills a plugin that misses the deadline of a call.
 func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return context.WithTimeout(ctx, time.Until(deadline)*9/10)
@@ -115,7 +115,7 @@ func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithCancel(ctx)
 }
 
-// awaitCoordinator repeats f while a coordinator is not ready. A new cluster makes its coordinators on first use.
+// awaitCoordinator retries f while a coordinator is not ready. A new cluster makes its coordinators on first use.
 func awaitCoordinator(ctx context.Context, f func() error) error {
 	for {
 		err := f()
@@ -130,7 +130,7 @@ func awaitCoordinator(ctx context.Context, f func() error) error {
 	}
 }
 
-// classify marks refused credentials and missing ACLs. All other errors are transient, because an operator can fix them.
+// classify marks rejected credentials and missing ACLs. All other errors are transient, because an operator can fix them.
 func classify(err error) error {
 	err = withCode(err)
 	if isAny(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.TopicAuthorizationFailed,

@@ -35,7 +35,7 @@ func (p *pace) shrink(size int) bool {
 }
 
 // leading returns the number and the size of the items for the next transaction. An item above the topic's limit goes
-// alone, because Kafka will probably refuse it, and would fail the others with it.
+// alone, because Kafka will probably reject it, and would fail the others with it.
 func leading(items []item, partBytes, topicLimit int) (n, size int) {
 	for _, it := range items {
 		own := sizeOf(it.record)

@@ -139,7 +139,7 @@ func (p *producer) produce(ctx context.Context, records []*kgo.Record) error {
 		switch {
 		case r.Err == nil:
 		case r.Record.Topic == p.cfg.Topic && isAny(r.Err, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidRecord):
-			return fmt.Errorf("%w: about %d bytes: %w", errRefused, sizeOf(r.Record), r.Err)
+			return fmt.Errorf("%w: about %d bytes: %w", errRejected, sizeOf(r.Record), r.Err)
 		default:
 			return fmt.Errorf("produce to %s: %w", r.Record.Topic, cmp.Or(context.Cause(ctx), r.Err))
 		}

@@ -69,8 +69,8 @@ type sink struct {
 	superseded error // kept, because each new producer would fence the newer owner once more
 }
 
-// errRefused marks an error that the content of some event has caused.
-var errRefused = errors.New("the record is rejected")
+// errRejected marks an error that the content of some event has caused.
+var errRejected = errors.New("the record is rejected")
 
 // item is an event on its way to Kafka.
 type item struct {
@@ -171,11 +171,11 @@ func (s *sink) connect(ctx context.Context) (err error) {
 
 var errHeldBack = errors.New("an earlier event of the batch is rejected")
 
-// bisect halves a refused part until the bad event stands alone, because Kafka fails its neighbours with it. It stops
+// bisect halves a rejected part until the bad event stands alone, because Kafka fails its neighbours with it. It stops
 // at any other error.
 func (a *attempt) bisect(ctx context.Context, part []item) error {
 	err := a.write(ctx, part)
-	if !errors.Is(err, errRefused) {
+	if !errors.Is(err, errRejected) {
 		return err
 	}
 	if len(part) == 1 {
@@ -204,7 +204,7 @@ func (a *attempt) write(ctx context.Context, part []item) error {
 		case a.producer.marks.has(a.batch.Job, it.seq):
 			results = append(results, plugin.AlreadyThere())
 		case it.err != nil:
-			return fmt.Errorf("%w: %w", errRefused, it.err)
+			return fmt.Errorf("%w: %w", errRejected, it.err)
 		default:
 			r := &kgo.Record{Topic: it.record.Topic, Key: it.record.Key, Value: it.record.Value, Headers: it.record.Headers} // the client changes it
 			results = append(results, plugin.Delivered())

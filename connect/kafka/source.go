@@ -91,7 +91,7 @@ type source struct {
 
 	skipGap    bool // until the first batch
 	checkpoint checkpoint
-	crowded    bool // the checkpoint has no room for all last records
+	crowded    bool // the checkpoint has no space for all last records
 	layout     *layout
 	cursors    map[partition]*cursor
 	unverified []*cursor
@@ -226,14 +226,14 @@ func (s *source) passOversized(ctx context.Context, large *kgo.ErrDecompressTooL
 }
 
 // take converts as many fetched records as fit, and moves the cursors past them.
-func (s *source) take(maxRecords, room int) (records []*plugin.Record) {
+func (s *source) take(maxRecords, space int) (records []*plugin.Record) {
 	last := map[*cursor]*kgo.Record{}
 	for ; len(s.fetched) > 0 && len(records) < maxRecords; s.fetched = s.fetched[1:] {
 		r := s.fetched[0]
 		c := s.cursors[partition{r.Topic, r.Partition}]
 		if !r.Attrs.IsControl() {
 			record := s.convert(r, c)
-			if room -= proto.Size(record); room < 0 && len(records) > 0 {
+			if space -= proto.Size(record); space < 0 && len(records) > 0 {
 				break
 			}
 			records = append(records, record)

@@ -113,21 +113,21 @@ func (c *cursor) otherHistory(ctx context.Context, info *jetstream.StreamInfo) (
 }
 
 // timeOf returns the time at which the stream stored a message. The library's GetMsg would not do: it fails at malformed
-// headers, and with allow_direct it takes the message's own headers for the server's answer.
+// headers, and with allow_direct it takes the message's own headers for the server's response.
 func (c *cursor) timeOf(ctx context.Context, seq uint64) (time.Time, error) {
 	subject := jetstream.DefaultAPIPrefix + "STREAM.MSG.GET." + c.config.Stream
 	m, err := c.conn.RequestWithContext(ctx, subject, fmt.Appendf(nil, `{"seq":%d}`, seq))
 	if err != nil {
 		return time.Time{}, err
 	}
-	var answer struct {
+	var response struct {
 		Error   *jetstream.APIError
 		Message struct{ Time time.Time }
 	}
-	if err = json.Unmarshal(m.Data, &answer); err == nil && answer.Error != nil {
-		err = answer.Error
+	if err = json.Unmarshal(m.Data, &response); err == nil && response.Error != nil {
+		err = response.Error
 	}
-	return answer.Message.Time, err
+	return response.Message.Time, err
 }
 
 // consumer creates an ephemeral consumer at the offset, unless the source has a durable one.

@@ -82,14 +82,14 @@ func (s *server) config(more suite.Map) suite.Map {
 	return suite.Map{"servers": []string{s.addr}, "stream": "S", "user": "app", "password": suite.Secret("hunter2")}.With(more)
 }
 
-type answer struct {
+type response struct {
 	Error   any
 	State   struct{ Messages int }
 	Message struct{ Data []byte }
 }
 
 // request speaks the wire protocol itself, so that it shares no code with the connector.
-func (s *server) request(subject string, bodies ...string) (answers []answer, err error) {
+func (s *server) request(subject string, bodies ...string) (responses []response, err error) {
 	conn, err := net.Dial("tcp", s.addr)
 	if err != nil {
 		return nil, err
@@ -102,19 +102,19 @@ func (s *server) request(subject string, bodies ...string) (answers []answer, er
 		fmt.Fprintf(conn, "PUB %s reply %d\r\n%s\r\n", subject, len(body), body)
 		for lines.Scan() && !strings.HasPrefix(lines.Text(), "{") {
 		}
-		var a answer
+		var a response
 		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Error != nil {
 			return nil, fmt.Errorf("%s responded with %q (%v)", subject, lines.Text(), lines.Err())
 		}
-		answers = append(answers, a)
+		responses = append(responses, a)
 	}
-	return answers, nil
+	return responses, nil
 }
 
-func (s *server) must(subject string, bodies ...string) []answer {
-	answers, err := s.request(subject, bodies...)
+func (s *server) must(subject string, bodies ...string) []response {
+	responses, err := s.request(subject, bodies...)
 	require.NoError(s.t, err)
-	return answers
+	return responses
 }
 
 func (s *server) createStream(more suite.Map) {

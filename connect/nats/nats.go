@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// requestTimeout is shorter than the node's timeout, because the server never answers a request that it forbids.
+	// requestTimeout is shorter than the node's timeout, because the server never responds to a request that it forbids.
 	requestTimeout = 10 * time.Second
 	// maxRequests limits the running requests of one batch.
 	maxRequests = 128

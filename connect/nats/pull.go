@@ -32,10 +32,10 @@ type puller struct {
 
 // run returns the reason for its end.
 func (p puller) run(ctx context.Context) error {
-	answers, inbox := make(chan *nats.Msg), p.conn.NewInbox()
+	responses, inbox := make(chan *nats.Msg), p.conn.NewInbox()
 	subscription, err := p.conn.Subscribe(inbox, func(m *nats.Msg) {
 		select {
-		case answers <- m:
+		case responses <- m:
 		case <-ctx.Done():
 		}
 	})
@@ -51,7 +51,7 @@ func (p puller) run(ctx context.Context) error {
 		if err = p.conn.PublishRequest(subject, inbox, request); err != nil {
 			break
 		}
-		if err = p.receive(ctx, answers, bytes); errors.Is(err, errDoesNotFit) && bytes < maxBytes {
+		if err = p.receive(ctx, responses, bytes); errors.Is(err, errDoesNotFit) && bytes < maxBytes {
 			bytes, err = min(2*bytes, maxBytes), nil
 		}
 	}
@@ -63,8 +63,8 @@ func within[T int | time.Duration](limit, wanted T) T { return min(cmp.Or(limit,
 
 var errDoesNotFit = errors.New("the next message is larger than the consumer's max_bytes, or than 256 MiB")
 
-// receive handles the answers to one request.
-func (p puller) receive(ctx context.Context, answers <-chan *nats.Msg, asked int) error {
+// receive handles the responses to one request.
+func (p puller) receive(ctx context.Context, responses <-chan *nats.Msg, asked int) error {
 	silence := time.NewTimer(pullWait + requestTimeout)
 	defer silence.Stop()
 	for left := asked; left > 0; silence.Reset(pullWait + requestTimeout) { // the server does not report an exact fit
@@ -74,7 +74,7 @@ func (p puller) receive(ctx context.Context, answers <-chan *nats.Msg, asked int
 		case <-silence.C:
 			_, err := p.consumer.Info(ctx) // ctx has no deadline, so the library sets one
 			return err
-		case m := <-answers:
+		case m := <-responses:
 			if m.Reply == "" {
 				return endOfRequest(m.Header, left == asked)
 			}

@@ -17,10 +17,10 @@ import (
 	"penstock/plugin"
 )
 
-// errTooLarge is the server's answer to a message above the stream's max_msg_size.
+// errTooLarge is the server's response to a message above the stream's max_msg_size.
 var errTooLarge = &jetstream.APIError{ErrorCode: 10054}
 
-// Sink publishes events to a stream, which drops repeats within its duplicate window.
+// Sink publishes events to a stream, which drops duplicates within its duplicate window.
 type Sink struct{}
 
 type sinkConfig struct {

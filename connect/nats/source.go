@@ -40,7 +40,7 @@ func parseSource(in *plugin.Instance) (sourceConfig, error) {
 	return c, errors.Join(c.validate(), c.Validate())
 }
 
-// check refuses the settings under which the server could drop a message before it is committed.
+// check rejects the settings under which the server could drop a message before it is committed.
 func (c sourceConfig) check(ctx context.Context, s *session) error {
 	if c.Consumer == "" {
 		if retention := s.stream.CachedInfo().Config.Retention; retention != jetstream.LimitsPolicy {

@@ -76,15 +76,15 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 		statements := make([]*statement, len(fresh))
 		for i, d := range fresh {
 			if err := undecoded[d.Seq]; err != nil {
-				return refusal{err, plugin.ClassPoison}
+				return rejection{err, plugin.ClassPoison}
 			}
 			c := changes[d.Seq]
 			to := targets[a.targets[c.Table]]
 			if to == nil {
-				return refusal{fmt.Errorf("apply has no target for %q: add one", c.Table), plugin.ClassPermanent}
+				return rejection{fmt.Errorf("apply has no target for %q: add one", c.Table), plugin.ClassPermanent}
 			}
 			if statements[i], err = newStatement(c, to); err != nil {
-				return refusal{err, plugin.ClassPermanent}
+				return rejection{err, plugin.ClassPermanent}
 			}
 		}
 		return runStatements(ctx, conn, statements)
@@ -111,7 +111,7 @@ func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*state
 	}
 	for i, s := range statements {
 		if err := s.verify(results[i].Rows); err != nil {
-			return refusal{err, plugin.ClassPermanent}
+			return rejection{err, plugin.ClassPermanent}
 		}
 	}
 	return nil

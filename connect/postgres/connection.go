@@ -135,7 +135,7 @@ func hasState(err error, states ...string) bool {
 	return ok && slices.ContainsFunc(states, func(s string) bool { return strings.HasPrefix(e.Code, s) })
 }
 
-// classify marks refused credentials. Other errors keep their class.
+// classify marks rejected credentials. Other errors keep their class.
 func classify(err error) error {
 	if hasState(err, stateBadLogin, stateNoPrivilege) {
 		return plugin.Auth(err)

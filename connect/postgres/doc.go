@@ -4,5 +4,5 @@
 // change only after the node has committed it.
 //
 // The sink (sink.go) writes events as rows (eventtable.go), or applies the source's changes (apply.go, statement.go).
-// Both commit together with a mark for each event (marks.go), so a repeated delivery has no effect.
+// Both commit together with a mark for each event (marks.go), so a duplicate delivery has no effect.
 package postgres

@@ -33,10 +33,10 @@ func (t *eventTable) start(*pgx.Batch, []*plugin.Delivery) writeFunc { return t.
 // write uses COPY in text format, so that the server converts each value to the type of its column.
 func (t *eventTable) write(ctx context.Context, conn *pgconn.PgConn, deliveries []*plugin.Delivery) error {
 	layout := t.versions.Layout(deliveries)
-	room := wire.Buffers.Get(columns.TypicalBytes(deliveries))
-	rows, err := encodeRows((*room)[:0], layout, deliveries)
+	buffer := wire.Buffers.Get(columns.TypicalBytes(deliveries))
+	rows, err := encodeRows((*buffer)[:0], layout, deliveries)
 	if err != nil {
-		return refusal{err, plugin.ClassPoison}
+		return rejection{err, plugin.ClassPoison}
 	}
 	names := eventColumnNames
 	for _, name := range layout.Names {
@@ -44,14 +44,14 @@ func (t *eventTable) write(ctx context.Context, conn *pgconn.PgConn, deliveries 
 	}
 	tag, err := conn.CopyFrom(ctx, bytes.NewReader(rows), "COPY "+t.sql+" ("+names+") FROM STDIN")
 	if hasState(err, stateBadData) {
-		return refusal{err, plugin.ClassPoison}
+		return rejection{err, plugin.ClassPoison}
 	}
 	if err != nil {
 		return fmt.Errorf("copy into %s: %w", t.name, err)
 	}
-	wire.Buffers.Put(room) // after an error, pgx may still be reading the rows
+	wire.Buffers.Put(buffer) // after an error, pgx may still be reading the rows
 	if tag.RowsAffected() != int64(len(deliveries)) {
-		return refusal{fmt.Errorf("copy into %s: %w", t.name, errNoEffect), plugin.ClassPermanent}
+		return rejection{fmt.Errorf("copy into %s: %w", t.name, errNoEffect), plugin.ClassPermanent}
 	}
 	return nil
 }

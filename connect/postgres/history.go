@@ -28,7 +28,7 @@ const (
 	stateInUse        = "55006"
 )
 
-// history is the server's answer to IDENTIFY_SYSTEM, seen from a checkpoint.
+// history is the server's response to IDENTIFY_SYSTEM, seen from a checkpoint.
 type history struct {
 	stream   string
 	timeline int32

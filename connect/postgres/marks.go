@@ -105,7 +105,7 @@ func (m *marks) claim(opening *pgx.Batch, job string, deliveries []*plugin.Deliv
 	opening.Queue(`WITH new AS (INSERT INTO `+m.table+` SELECT $1::uuid, $2::bytea, unnest($3::bigint[])
 		ON CONFLICT DO NOTHING RETURNING seq) SELECT array_agg(seq) FROM new`, m.emitter, c.job, c.seqs).
 		QueryRow(func(row pgx.Row) error { return row.Scan(&c.inserted) })
-	// This must follow the insert. If a later owner's delete made room for a mark, its epoch is visible by now.
+	// This must follow the insert. If a later owner's delete freed space for a mark, its epoch is visible by now.
 	opening.Queue(`SELECT coalesce(max(epoch), 0) FROM `+m.owners+` WHERE emitter = $1`, m.emitter).QueryRow(func(row pgx.Row) error {
 		var latest int64
 		if err := row.Scan(&latest); err != nil || latest <= m.epoch {

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// maxOutboxRows bounds the unacknowledged rows, and maxOutboxBytes their share of the checkpoint's 65,536 bytes.
+	// maxOutboxRows bounds the unacknowledged rows, and maxOutboxBytes their part of the checkpoint's 65,536 bytes.
 	maxOutboxRows  = 2000
 	maxOutboxBytes = 65_000
 	maxBatchRows   = maxOutboxRows / 2
@@ -45,8 +45,8 @@ type outbox struct {
 	poll     time.Duration
 	nextPoll time.Time     // owned by Read
 	nextLook time.Time     // when to look for policies that hide rows; owned by Read
-	expected int           // the rows that the next batch should have room for; owned by Read
-	acked    chan struct{} // wakes a Read that waits for room
+	expected int           // the rows that the next batch should have space for; owned by Read
+	acked    chan struct{} // wakes a Read that waits for space
 
 	mu      sync.Mutex
 	unacked []checkpoint // the rows of each batch between its Read and its Ack, oldest first
@@ -81,7 +81,7 @@ func (o *outbox) requireAllRows(ctx context.Context) error {
 		return nil
 	}
 	o.nextLook = time.Now().Add(time.Second)
-	return transact(ctx, o.pool, func(tx pgx.Tx) error { return refuseIfAny(ctx, tx, unfitOutbox, o.table.sql()) })
+	return transact(ctx, o.pool, func(tx pgx.Tx) error { return rejectIfAny(ctx, tx, unfitOutbox, o.table.sql()) })
 }
 
 func selectOutbox(table tableName) string {
@@ -126,10 +126,10 @@ func (o *outbox) unackedRows() checkpoint {
 	return all
 }
 
-// fetch returns nil if there is no new row, or no room for one.
+// fetch returns nil if there is no new row, or no capacity for one.
 func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	unacked := o.unackedRows()
-	skip, room := unacked.IDs, maxOutboxBytes-len(unacked.encode())
+	skip, space := unacked.IDs, maxOutboxBytes-len(unacked.encode())
 	limit := min(int(req.MaxRecords), o.expected, maxOutboxRows-len(skip))
 	rows, err := o.readRows(ctx, limit, skip, int(req.MaxBytes))
 	if err != nil {
@@ -141,7 +141,7 @@ func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.So
 		if err != nil {
 			return nil, err
 		}
-		if room -= len(record.Event.Id); room < 0 || !batch.add(record) { // a row takes less room than its event's id
+		if space -= len(record.Event.Id); space < 0 || !batch.add(record) { // a row takes less space than its event's id
 			break
 		}
 		at.IDs, at.XMins = append(at.IDs, row.id), append(at.XMins, row.xmin)

@@ -26,7 +26,7 @@ func identityColumns(class string) string {
 			WHERE indexrelid = pg_get_replica_identity_index(%[1]s.oid))))`, class)
 }
 
-// identityProblems names the tables on which the server refuses the application's own updates and deletes, and those
+// identityProblems names the tables on which the server rejects the application's own updates and deletes, and those
 // whose changes would lack their key. The server judges each partition by its own replica identity.
 var identityProblems = `SELECT problem FROM ` + publishedTables + `,
 	LATERAL (SELECT to_jsonb(r) AS entry FROM (SELECT) AS one LEFT JOIN pg_publication_rel r ON prpubid = p.oid AND prrelid = c.oid) AS r,

@@ -11,7 +11,7 @@ import (
 	"penstock/plugin"
 )
 
-// maxMembers bounds the share of members in a checkpoint to 24 KB.
+// maxMembers bounds the size of the members in a checkpoint to 24 KB.
 const maxMembers = 1000
 
 type publication struct {

@@ -71,7 +71,7 @@ func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTab
 // describe needs a lock on the table. It builds the message with which the stream would describe the table, so that both
 // encode a row in the same way. tx, publication and t.from use the database's encoding.
 func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication string, text *charset) error {
-	if err := refuseIfAny(ctx, tx, unfitForSnapshot, publication, int64(t.oid)); err != nil {
+	if err := rejectIfAny(ctx, tx, unfitForSnapshot, publication, int64(t.oid)); err != nil {
 		return err
 	}
 	// A key is compared in its base type, because an old row can violate a constraint that was added later.

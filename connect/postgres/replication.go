@@ -21,7 +21,7 @@ import (
 const (
 	// linger is the time for which a batch takes further transactions.
 	linger = 10 * time.Millisecond
-	// maxSilence is the time in which the server must answer a heartbeat.
+	// maxSilence is the time in which the server must respond to a heartbeat.
 	maxSilence = 2 * time.Minute
 
 	stateShuttingDown = "57P03"
@@ -97,11 +97,11 @@ func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at
 }
 
 func (r *replication) open(ctx context.Context, withSnapshot bool) (err error) {
-	if err := refuseIfAny(ctx, r.slot.pool, standby); err != nil {
+	if err := rejectIfAny(ctx, r.slot.pool, standby); err != nil {
 		return err
 	}
 	if withSnapshot && r.stream.at.Stream == "" { // before there is a slot that keeps WAL
-		if err := refuseIfAny(ctx, r.slot.pool, unfitForSnapshot, r.publication.name, 0); err != nil {
+		if err := rejectIfAny(ctx, r.slot.pool, unfitForSnapshot, r.publication.name, 0); err != nil {
 			return err
 		}
 	}
@@ -286,7 +286,7 @@ func (r *replication) handle(ctx context.Context, data []byte) error {
 		r.stream.advance(keepalive.ServerWALEnd)
 		if keepalive.ReplyRequested {
 			// A server that shuts down waits until its last position is confirmed. It asks again at once after
-			// each answer, so the answer is delayed a little.
+			// each response, so the response is delayed a little.
 			r.nextHeartbeat, r.nextCheckpoint = time.Now().Add(linger), time.Time{}
 		}
 		return nil

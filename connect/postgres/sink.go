@@ -125,19 +125,19 @@ type writer interface {
 	start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeFunc
 }
 
-// writeFunc writes the deliveries that had no mark, in one round trip. It may return a refusal.
+// writeFunc writes the deliveries that had no mark, in one round trip. It may return a rejection.
 type writeFunc func(ctx context.Context, conn *pgconn.PgConn, fresh []*plugin.Delivery) error
 
-// refusal is an error that one of the events caused. Without that event, the others may succeed.
-type refusal struct {
+// rejection is an error that one of the events caused. Without that event, the others may succeed.
+type rejection struct {
 	error
 	class plugin.Class
 }
 
-// blameEvents makes a refusal of an error that the server raises for a row.
+// blameEvents makes a rejection of an error that the server raises for a row.
 func blameEvents(err error) error {
 	if hasState(err, stateBadData, stateConstraint, stateOverLimit, stateRaised) {
-		return refusal{err, plugin.ClassPermanent}
+		return rejection{err, plugin.ClassPermanent}
 	}
 	return err
 }
@@ -151,7 +151,7 @@ type sink struct {
 
 var errUnordered = errors.New("apply needs the changes in order: set the channel's order to total")
 
-// Deliver writes the batch in one transaction. If the server refuses a row, Deliver halves the batch until that row
+// Deliver writes the batch in one transaction. If the server rejects a row, Deliver halves the batch until that row
 // stands alone.
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	if s.needsOrder && !batch.Ordered {
@@ -186,7 +186,7 @@ func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plu
 	half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
 	results, err := s.bisect(half, batch, all)
-	if _, parked := errors.AsType[refusal](err); err == nil || parked || half.Err() == nil {
+	if _, parked := errors.AsType[rejection](err); err == nil || parked || half.Err() == nil {
 		return results, err
 	}
 	for size := 1; len(results) < len(all); size *= 2 {
@@ -203,8 +203,8 @@ func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plu
 // bisect returns the results of the first deliveries, and the error that holds for the rest.
 func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries []*plugin.Delivery) ([]*plugin.Result, error) {
 	results, err := s.commit(ctx, batch.Job, deliveries)
-	r, refused := errors.AsType[refusal](err)
-	if !refused {
+	r, rejected := errors.AsType[rejection](err)
+	if !rejected {
 		return results, err
 	}
 	if len(deliveries) == 1 {
@@ -251,7 +251,7 @@ func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Deli
 	return results, nil
 }
 
-// transact takes three round trips for any number of events, and one more if some are repeats. It returns the events
+// transact takes three round trips for any number of events, and one more if some are duplicates. It returns the events
 // that it has written. After an error, the caller must roll back.
 func (s *sink) transact(ctx context.Context, conn *pgx.Conn, job string, deliveries []*plugin.Delivery) ([]*plugin.Delivery, error) {
 	var opening pgx.Batch

@@ -35,7 +35,7 @@ func (s slot) create(ctx context.Context) error {
 	return nil
 }
 
-// drop leaves the slots of other databases and plugins alone. The server refuses to drop a slot that is in use.
+// drop leaves the slots of other databases and plugins alone. The server will not drop a slot that is in use.
 func (s slot) drop(ctx context.Context) error {
 	_, err := s.pool.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 		WHERE slot_name = $1 AND plugin = 'pgoutput' AND database = current_database()`, s.name)

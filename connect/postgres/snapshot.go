@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// These bound the shares of the cursor and of Again in a checkpoint, before base64.
+	// These bound the sizes of the cursor and of Again in a checkpoint, before base64.
 	maxCursorBytes = 4 << 10
 	maxAgainBytes  = 12 << 10
 	// maxRunning is the length of Running above which a checkpoint is worth a query that shortens it.
@@ -64,7 +64,7 @@ type snapshot struct {
 	publication publication
 	stream      *stream
 	chunk       *chunk // nil unless one waits or is being sent
-	limit       int    // the rows that the next chunk should have room for
+	limit       int    // the rows that the next chunk should have space for
 	wasAgain    bool   // the last chunk had the rows of Again, so the cursor has the next turn
 	againBytes  int
 	nextAttempt time.Time
@@ -203,7 +203,7 @@ func (s *snapshot) fetch(ctx context.Context) error {
 	if s.AtEnd && len(s.Again) == 0 {
 		s.begin(s.Table + 1)
 	}
-	// The stream is often a little ahead of a standby's answer.
+	// The stream is often a little ahead of a standby's response.
 	for i := 0; i < 4 && len(s.Running) > 0; i++ {
 		time.Sleep(time.Duration(i) * linger)
 		if err := s.dropEnded(ctx); err != nil {

@@ -30,8 +30,8 @@ const (
 			WHERE oid = to_regclass($1) AND relpersistence = 'u'`
 )
 
-// refuseIfAny returns the problems that the query finds as a permanent error.
-func refuseIfAny(ctx context.Context, db querier, query string, args ...any) error {
+// rejectIfAny returns the problems that the query finds as a permanent error.
+func rejectIfAny(ctx context.Context, db querier, query string, args ...any) error {
 	problems, err := list[string](ctx, db, query+" LIMIT 10", args...)
 	if err != nil {
 		return fmt.Errorf("read the catalog: %w", err)

@@ -79,7 +79,7 @@ func (s *statement) match() (string, error) {
 		value := s.bind(old, name)
 		terms = append(terms, s.equal(name, value))
 		if s.Op == opInsert {
-			// The target may find two keys equal that differ at the source. Its index must then refuse the second.
+			// The target may find two keys equal that differ at the source. Its index must then reject the second.
 			terms = append(terms, s.sameText(name, value))
 		}
 	}

@@ -151,8 +151,8 @@ func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, aft
 	return nil
 }
 
-// push completes and queues the event of one change. The node would split a large one, but it refuses answers above 64 MiB.
-// So push splits it first, into the same parts with the same ids. A restart repeats all parts of an unfinished change.
+// push completes and queues the event of one change. The node would split a large one, but it rejects responses above 64 MiB.
+// So push splits it first, into the same parts with the same ids. A restart resends all parts of an unfinished change.
 func (s *stream) push(record *plugin.Record, id string, at time.Time, passed func()) {
 	e, data := record.Event, record.Event.Data
 	e.Id = id + s.at.Suffix

@@ -18,7 +18,7 @@ type target struct {
 	Shared bool
 	// Triggered is set if the table has a trigger that is enabled for replicas.
 	Triggered bool
-	// Obstacles say why the table cannot become an exact copy, and how to mend that.
+	// Obstacles say why the table cannot become an exact copy, and how to fix that.
 	Obstacles []string
 }
 

@@ -44,7 +44,7 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 	}
 	client := sdk.NewFromConfig(config, func(o *sdk.Options) {
 		o.UsePathStyle = s.PathStyle
-		// The newer checksums need the encoding aws-chunked, which many stores refuse or store as it is.
+		// The newer checksums need the encoding aws-chunked, which many stores reject or store as it is.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 	})
@@ -52,7 +52,7 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 }
 
 // hashOnce leaves the body's SHA-256 out of the signature, as the SDK does by itself over TLS. The signature covers
-// Content-MD5, so the store still refuses another body.
+// Content-MD5, so the store still rejects another body.
 var hashOnce = sdk.WithAPIOptions(v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
 
 // create returns errExists if the name is taken.
@@ -100,7 +100,7 @@ func (b bucket) list(ctx context.Context) error {
 	return b.describe("list", "", err)
 }
 
-// probe tries the requests that a repeated delivery needs, so that a missing permission shows at the start.
+// probe tries the requests that a duplicate delivery needs, so that a missing permission shows at the start.
 func (b bucket) probe(ctx context.Context) error {
 	for range 2 {
 		err := b.create(ctx, probeName, "text/plain", digestOf(nil), []byte(probeBody))
@@ -122,7 +122,7 @@ func (b bucket) readProbe(ctx context.Context) error {
 	return err
 }
 
-// describe adds the object and the class. No answer of the server is permanent, because none is the events' fault.
+// describe adds the object and the class. No response of the server is permanent, because none is the events' fault.
 func (b bucket) describe(action, name string, err error) error {
 	if err == nil {
 		return nil

@@ -45,8 +45,8 @@ var compressions = map[string]compressed{
 func (c compressed) contentType() string { return c.mediaType }
 func (c compressed) extension() string   { return ndjson{}.extension() + c.suffix }
 
-func (c compressed) encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
-	lines, err := ndjson{}.encode(dst, deliveries, layout, refuse)
+func (c compressed) encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, reject func(*plugin.Delivery, error)) ([]byte, error) {
+	lines, err := ndjson{}.encode(dst, deliveries, layout, reject)
 	if err != nil {
 		return nil, err
 	}

@@ -20,11 +20,11 @@ type ndjson struct{}
 func (ndjson) contentType() string { return "application/x-ndjson" }
 func (ndjson) extension() string   { return ".ndjson" }
 
-func (ndjson) encode(object []byte, deliveries []*plugin.Delivery, _ *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
+func (ndjson) encode(object []byte, deliveries []*plugin.Delivery, _ *columns.Layout, reject func(*plugin.Delivery, error)) ([]byte, error) {
 	for _, d := range deliveries {
 		var err error
 		if object, err = withoutSeq(d.Event).AppendJSON(object); err != nil {
-			refuse(d, err)
+			reject(d, err)
 			continue
 		}
 		object = append(bytes.TrimSuffix(object, []byte("}")), `,"`+seqAttribute+`":`...)

@@ -41,7 +41,7 @@ func parquetSchema(layout *columns.Layout) *parquet.Schema {
 	return parquet.NewSchema("event", group)
 }
 
-func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
+func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, reject func(*plugin.Delivery, error)) ([]byte, error) {
 	object := bytes.NewBuffer(dst)
 	schema := parquetSchema(layout)
 	w := parquet.NewWriter(object, schema, parquet.Compression(&parquet.Snappy), parquet.DataPageStatistics(false))
@@ -49,7 +49,7 @@ func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *c
 	row := make(parquet.Row, len(fields))
 	for _, d := range deliveries {
 		if err := fill(values, d, layout); err != nil {
-			refuse(d, err)
+			reject(d, err)
 			continue
 		}
 		for i, field := range fields {

@@ -14,7 +14,7 @@ import (
 	"penstock/plugin"
 )
 
-// maxPrefix leaves room for the name in a key of 1024 bytes.
+// maxPrefix leaves space for the name in a key of 1024 bytes.
 const maxPrefix = 900
 
 type settings struct {
@@ -84,7 +84,7 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	}
 }
 
-// Open refuses a server that ignores If-None-Match, or that changes a body.
+// Open rejects a server that ignores If-None-Match, or that changes a body.
 func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) {
 	s, err := newSink(ctx, in)
 	if err != nil {

@@ -20,9 +20,9 @@ import (
 type format interface {
 	contentType() string
 	extension() string // with its dot
-	// encode appends an object to dst. It leaves out each delivery that does not fit, and tells refuse.
+	// encode appends an object to dst. It leaves out each delivery that does not fit, and tells reject.
 	// The same input gives the same bytes.
-	encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error)
+	encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, reject func(*plugin.Delivery, error)) ([]byte, error)
 	// seqs returns the sequence numbers of an object's events.
 	seqs(object []byte) ([]uint64, error)
 }
@@ -161,8 +161,8 @@ func (s *sink) encode(ctx context.Context, deliveries []*plugin.Delivery, known 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	room := wire.Buffers.Get(columns.TypicalBytes(deliveries))
-	return s.format.encode((*room)[:0], deliveries, s.versions.Layout(deliveries), func(d *plugin.Delivery, err error) {
+	buffer := wire.Buffers.Get(columns.TypicalBytes(deliveries))
+	return s.format.encode((*buffer)[:0], deliveries, s.versions.Layout(deliveries), func(d *plugin.Delivery, err error) {
 		known[d.Seq] = plugin.Failed(plugin.ClassPoison, err)
 	})
 }

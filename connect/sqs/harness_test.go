@@ -93,11 +93,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, code := range []string{"InvalidMessageContents", "InternalError"} {
 		entries = slices.DeleteFunc(entries, func(e any) bool {
 			entry := e.(map[string]any)
-			refused := strings.Contains(fmt.Sprint(entry["MessageBody"]), code)
-			if refused {
+			rejected := strings.Contains(fmt.Sprint(entry["MessageBody"]), code)
+			if rejected {
 				failed = append(failed, suite.Map{"Id": entry["Id"], "Code": code})
 			}
-			return refused
+			return rejected
 		})
 	}
 	if len(entries) > 0 || len(failed) == 0 {

@@ -96,7 +96,7 @@ func (s *sink) entryOf(m *queue.Message) types.SendMessageBatchRequestEntry {
 	return entry
 }
 
-// send reads the result of each entry, because SQS answers 200 even if it refuses all of them.
+// send reads the result of each entry, because SQS returns 200 even if it rejects all of them.
 func (s *sink) send(ctx context.Context, messages []*queue.Message) error {
 	in := &sdk.SendMessageBatchInput{QueueUrl: &s.url}
 	for _, m := range messages {

@@ -47,7 +47,7 @@ func TestReceiversApplyEachEventOnce(t *testing.T) {
 			p := program{db, command}
 			t.Run("killed between any two steps", p.testKills)
 			t.Run("duplicates in every mode", p.testModes)
-			t.Run("concurrent duplicates", p.testConcurrentRepeats)
+			t.Run("concurrent duplicates", p.testConcurrentDuplicates)
 			t.Run("forged requests", p.testForgeries)
 		})
 	}
@@ -122,7 +122,7 @@ func (p program) testModes(t *testing.T) {
 	}
 }
 
-func (p program) testConcurrentRepeats(t *testing.T) {
+func (p program) testConcurrentDuplicates(t *testing.T) {
 	address, _ := p.start(t)
 	// A slow effect lets all requests pass seen before the first one commits.
 	p.db.query(t, "ALTER TABLE payments ADD CONSTRAINT slow CHECK (pg_sleep(0.5)::text = '') NOT VALID")

@@ -103,8 +103,8 @@ func oneRow(n byte, size int) []fsm.Row {
 // The store estimates the space of a write before it begins, and never too low. Without that space it changes nothing.
 // A file with many free pages needs no more space.
 func TestWriteStaysWithinItsSpaceEstimate(t *testing.T) {
-	path, room, asked := filepath.Join(t.TempDir(), "fsm.db"), int64(0), 0
-	s, err := Open(path, Config{FreeSpace: func() int64 { asked++; return room }})
+	path, space, asked := filepath.Join(t.TempDir(), "fsm.db"), int64(0), 0
+	s, err := Open(path, Config{FreeSpace: func() int64 { asked++; return space }})
 	require.NoError(t, err)
 	defer s.Close()
 	taken := func() (used, all int64) {
@@ -115,7 +115,7 @@ func TestWriteStaysWithinItsSpaceEstimate(t *testing.T) {
 	head, rows := everything(t, s)
 	require.Empty(t, head)
 	require.Empty(t, rows)
-	room = math.MaxInt64
+	space = math.MaxInt64
 	chance, grew, told := rand.New(rand.NewPCG(1, 2)), int64(0), int64(0)
 	for i := range 300 {
 		var rows []fsm.Row
@@ -152,7 +152,7 @@ func TestWriteStaysWithinItsSpaceEstimate(t *testing.T) {
 		require.NoError(t, s.Write([]byte("big"), oneRow(9, 2<<20)))
 	}
 	require.NoError(t, s.Write([]byte("gone"), append(gone, fsm.Row{Table: 9, Key: []byte{9}})))
-	room, asked = 0, 0
+	space, asked = 0, 0
 	require.NoError(t, s.Write([]byte("small"), oneRow(8, 1000)))
 	require.Zero(t, asked, "there is enough free in the file")
 }

@@ -37,7 +37,7 @@ type Config struct {
 	Stall time.Duration
 	// Fatal is called when a write stalls; it must end the process. Default: panic.
 	Fatal func(error)
-	// Room, if set, returns the bytes by which the file may grow. Write fails early if it might need more.
+	// FreeSpace, if set, returns the bytes by which the file may grow. Write fails early if it might need more.
 	FreeSpace func() int64
 }
 
@@ -371,7 +371,7 @@ func openFile(fsys vfs.FS, path string) (_ *file, err error) {
 	return f, nil
 }
 
-// checkFormat writes the format into a new file and refuses any other.
+// checkFormat writes the format into a new file and rejects any other.
 func checkFormat(db *bolt.DB) error {
 	var have []byte
 	err := db.View(func(tx *bolt.Tx) error {

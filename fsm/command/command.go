@@ -101,7 +101,7 @@ type Yield struct{ Index uint64 }
 // DedupBound limits the memory for the producer ids of all channels, in bytes.
 type DedupBound struct{ Bytes uint64 }
 
-// AuditIntent records an operator action before it runs (I9, P9). Repeating an ID has no effect.
+// AuditIntent records an operator action before it runs (I9, P9). A duplicate ID has no effect.
 type AuditIntent struct {
 	ID                               [16]byte
 	Actor, Action, Reason, RequestID string

@@ -8,18 +8,18 @@ type Proposer interface {
 }
 
 // Commit proposes c and decodes its result, which must be of type R. The caller checks the result's Status, because a
-// refusal is no error. After an error the command may still be committed. The proposer's error is returned unchanged.
+// rejection is no error. After an error the command may still be committed. The proposer's error is returned unchanged.
 func Commit[R Result[R]](ctx context.Context, p Proposer, c Command) (R, error) {
 	return CommitEncoded[R](ctx, p, Encode(c))
 }
 
 // CommitEncoded is Commit for a command that is already encoded, as events are, to save a copy.
 func CommitEncoded[R Result[R]](ctx context.Context, p Proposer, command []byte) (r R, err error) {
-	answer, err := p.Propose(ctx, command)
+	result, err := p.Propose(ctx, command)
 	if err != nil {
 		return r, err
 	}
-	return r.decode(answer)
+	return r.decode(result)
 }
 
 func (RequestResult) decode(b []byte) (RequestResult, error)   { return DecodeRequestResult(b) }

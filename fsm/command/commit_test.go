@@ -13,16 +13,16 @@ type proposerFunc func(command []byte) ([]byte, error)
 func (f proposerFunc) Propose(_ context.Context, command []byte) ([]byte, error) { return f(command) }
 
 func TestCommitReturnsARefusalAsAResult(t *testing.T) {
-	refusal := PlainResult{Status: TooMany, Message: "why"}
-	refusing := proposerFunc(func(command []byte) ([]byte, error) {
+	rejection := PlainResult{Status: TooMany, Message: "why"}
+	rejecting := proposerFunc(func(command []byte) ([]byte, error) {
 		require.Equal(t, Encode(Yield{Index: 7}), command)
-		return refusal.Append(nil), nil
+		return rejection.Append(nil), nil
 	})
-	got, err := Commit[PlainResult](t.Context(), refusing, Yield{Index: 7})
+	got, err := Commit[PlainResult](t.Context(), rejecting, Yield{Index: 7})
 	require.NoError(t, err)
-	require.Equal(t, refusal, got)
+	require.Equal(t, rejection, got)
 
-	_, err = Commit[ChannelResult](t.Context(), refusing, Yield{Index: 7})
+	_, err = Commit[ChannelResult](t.Context(), rejecting, Yield{Index: 7})
 	require.ErrorIs(t, err, ErrMalformed, "the result has another type")
 }
 

@@ -22,7 +22,7 @@ var ErrUnknown = errors.New("unknown command kind or version: this binary is too
 // ErrMalformed is wrapped by all other decoding errors.
 var ErrMalformed = wire.ErrCorrupt
 
-// Bounds of names and other short texts in commands, in bytes. Decoding refuses longer ones.
+// Bounds of names and other short texts in commands, in bytes. Decoding rejects longer ones.
 const (
 	maxName = 256
 	maxText = 1024

@@ -6,14 +6,14 @@ import "penstock/fsm/internal/wire"
 const MaxGapBytes = 2048
 
 // SourceGap stops a source before a place where records may be missing. Its owner proposes it. It is valid only in the
-// epoch and revision in which the plugin found the gap, so a former owner stops nothing, and a repeat has no effect.
+// epoch and revision in which the plugin found the gap, so a former owner stops nothing, and a duplicate has no effect.
 type SourceGap struct {
 	Source          uint64 // creation index
 	Epoch, Revision uint64
 	Text            string // the plugin's words, without secrets
 }
 
-// GapDecision is an operator's answer to the gap of a source. The source starts again.
+// GapDecision is an operator's decision about the gap of a source. The source starts again.
 type GapDecision struct {
 	Source   uint64 // creation index
 	Revision uint64 // the revision with the gap

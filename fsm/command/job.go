@@ -29,7 +29,7 @@ func (s JobState) String() string {
 	return [...]string{"running", "paused", "cancelled", "done", "aborted"}[s-JobRunning]
 }
 
-// JobStart creates a replay job (DESIGN 4.18). Repeating it has no effect.
+// JobStart creates a replay job (DESIGN 4.18). A retry has no effect.
 type JobStart struct {
 	ID [16]byte // of an open audit intent
 	delivery.EmitterRef
@@ -64,7 +64,7 @@ type JobControl struct {
 }
 
 // JobProgress moves a job's cursor. It is valid only from the owner of the job's target, and only while the cursor
-// is at From. So a repeated proposal counts once.
+// is at From. So a retried proposal counts once.
 type JobProgress struct {
 	ID         [16]byte
 	Epoch      uint64

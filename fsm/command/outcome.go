@@ -31,7 +31,7 @@ type Outcome struct {
 
 // Wait describes how a batch waits after a failed attempt.
 type Wait struct {
-	RetryAfter int64 // nanoseconds requested by the destination, or 0; with ClassLease, the length of the lease
+	RetryAfter int64 // nanoseconds requested by the destination, or 0; with ClassLease, the length of the event's lease
 	// Head is the position of its first pending event. It is set only if the batch blocks an order key.
 	Head   event.Position
 	Parked bool // its retries are used up

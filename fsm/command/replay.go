@@ -115,7 +115,7 @@ func readSeqs(r *wire.Reader) []uint64 {
 
 const resultLetters = 0xB5
 
-// LettersResult answers ReplayClaim, ReplayRelease and Discard: one state per sequence number, in order, when
+// LettersResult is the result of ReplayClaim, ReplayRelease and Discard: one state per sequence number, in order, when
 // OK.
 type LettersResult struct {
 	Status Status
@@ -131,7 +131,7 @@ func (r LettersResult) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeLettersResult reads the answer to a ReplayClaim, ReplayRelease or Discard.
+// DecodeLettersResult reads the result of a ReplayClaim, ReplayRelease or Discard.
 func DecodeLettersResult(b []byte) (LettersResult, error) {
 	r, status, err := openResult(b, resultLetters)
 	if err != nil {

@@ -16,7 +16,7 @@ const (
 	OK              Status = 1
 	StaleSpec       Status = 2  // the request was validated against another spec version; validate again and retry
 	NoSuchChannel   Status = 3  // also if the channel was deleted and recreated
-	DedupFull       Status = 4  // no room for more ids, and on_full is reject
+	DedupFull       Status = 4  // no space for more ids, and on_full is reject
 	Malformed       Status = 5  // the command is invalid
 	StaleEpoch      Status = 6  // the owner or epoch has changed
 	NoSuchEmitter   Status = 7  // the emitter, the source or its channel does not exist
@@ -54,11 +54,11 @@ const (
 // Result is satisfied by the result types, each with itself as R.
 type Result[R any] interface {
 	Append(dst []byte) []byte
-	decode(answer []byte) (R, error)
+	decode(result []byte) (R, error)
 	malformed(why string) R
 }
 
-// MalformedResult returns the answer to a command whose body cannot be decoded. Only some result types keep the reason.
+// MalformedResult returns the result of a command whose body cannot be decoded. Only some result types keep the reason.
 func MalformedResult[R Result[R]](reason error) (r R) { return r.malformed(reason.Error()) }
 
 func (RequestResult) malformed(string) RequestResult   { return RequestResult{Status: Malformed} }
@@ -73,7 +73,7 @@ func (PlainResult) malformed(why string) PlainResult {
 	return PlainResult{Status: Malformed, Message: why}
 }
 
-// RequestResult answers Request.
+// RequestResult is the result of Request.
 type RequestResult struct {
 	Status       Status
 	Index        uint64 // of the entry
@@ -92,7 +92,7 @@ type Dup struct {
 	Conflict bool           // its content differs from the original
 }
 
-// ChannelResult answers ChannelPut and ChannelDelete.
+// ChannelResult is the result of ChannelPut and ChannelDelete.
 type ChannelResult struct {
 	Status  Status
 	Index   uint64 // creation index of the channel
@@ -101,10 +101,10 @@ type ChannelResult struct {
 	Message string // the reason for a rejection
 }
 
-// OutcomesResult answers Outcomes.
+// OutcomesResult is the result of Outcomes.
 type OutcomesResult struct{ Status Status }
 
-// PlainResult answers every other command.
+// PlainResult is the result of every other command.
 type PlainResult struct {
 	Status  Status
 	Message string
@@ -131,7 +131,7 @@ func (r RequestResult) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeRequestResult reads the answer to a Request.
+// DecodeRequestResult reads the result of a Request.
 func DecodeRequestResult(b []byte) (RequestResult, error) {
 	r, status, err := openResult(b, resultRequest)
 	if err != nil {
@@ -155,7 +155,7 @@ func (r ChannelResult) Append(dst []byte) []byte {
 	return wire.AppendString(dst, cutText(r.Message, maxText))
 }
 
-// DecodeChannelResult reads the answer to a ChannelPut or ChannelDelete.
+// DecodeChannelResult reads the result of a ChannelPut or ChannelDelete.
 func DecodeChannelResult(b []byte) (ChannelResult, error) {
 	r, status, err := openResult(b, resultChannel)
 	if err != nil {
@@ -170,7 +170,7 @@ func (r OutcomesResult) Append(dst []byte) []byte {
 	return append(dst, resultOutcomes, version, byte(r.Status))
 }
 
-// DecodeOutcomesResult reads the answer to an Outcomes.
+// DecodeOutcomesResult reads the result of an Outcomes.
 func DecodeOutcomesResult(b []byte) (OutcomesResult, error) {
 	r, status, err := openResult(b, resultOutcomes)
 	if err != nil {
@@ -184,7 +184,7 @@ func (r PlainResult) Append(dst []byte) []byte {
 	return wire.AppendString(append(dst, resultPlain, version, byte(r.Status)), cutText(r.Message, maxText))
 }
 
-// DecodePlainResult reads the answer to any other command.
+// DecodePlainResult reads the result of any other command.
 func DecodePlainResult(b []byte) (PlainResult, error) {
 	r, status, err := openResult(b, resultPlain)
 	if err != nil {

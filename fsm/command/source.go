@@ -9,10 +9,10 @@ import (
 const MaxCheckpointBytes = 64 << 10
 
 // SourceRequest commits the events that a source has read, together with its checkpoint and offsets. It is valid
-// only in the source's current epoch. RequestResult answers it.
+// only in the source's current epoch. Its result is a RequestResult.
 //
 // The requests of a source form a chain: each names the ID of its predecessor. So a request takes effect at most
-// once, and only on top of the checkpoint that its plugin continued from. A repeat of the last request gets
+// once, and only on top of the checkpoint that its plugin continued from. A retry of the last request gets
 // AlreadyClosed, and any other break of the chain gets VersionMismatch.
 type SourceRequest struct {
 	Source     uint64 // creation index

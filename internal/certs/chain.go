@@ -19,20 +19,20 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, usage x509.Ext
 		return nil, fmt.Errorf("the chain has %d certificates, want at most %d", len(chain), maxChain)
 	}
 	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
-	var refused error
+	var rejected error
 	admit := func(cert *x509.Certificate) bool {
-		if _, refused = cert.Verify(opts); refused == nil {
+		if _, rejected = cert.Verify(opts); rejected == nil {
 			opts.Intermediates.AddCert(cert)
 		}
-		return refused == nil
+		return rejected == nil
 	}
 	for pending, before := slices.Clone(chain[1:]), 0; len(pending) != before; {
 		before = len(pending)
 		pending = slices.DeleteFunc(pending, admit)
 	}
 	chains, err := chain[0].Verify(opts)
-	if err != nil && refused != nil {
-		return nil, fmt.Errorf("%w (intermediate: %w)", err, refused)
+	if err != nil && rejected != nil {
+		return nil, fmt.Errorf("%w (intermediate: %w)", err, rejected)
 	}
 	return chains, err
 }

@@ -12,7 +12,7 @@ import (
 
 const maxFileBytes = 1 << 20
 
-// readFile refuses devices and pipes, because reading them may never end.
+// readFile rejects devices and pipes, because reading them may never end.
 func readFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {

@@ -12,13 +12,13 @@ const scheme = "penstock"
 // Kind separates nodes from clients, so that a client's certificate never opens a node's port.
 type Kind string
 
-// The kinds of certificate holders.
+// The kinds of certificate owners.
 const (
 	Node   Kind = "node"
 	Client Kind = "client"
 )
 
-// Identity is the holder of a certificate: its subject alternative name penstock://CLUSTER/KIND/NAME.
+// Identity is the owner of a certificate: its subject alternative name penstock://CLUSTER/KIND/NAME.
 type Identity struct {
 	Cluster string
 	Kind    Kind

@@ -9,7 +9,7 @@ import (
 	"penstock/internal/semaphore"
 )
 
-// maxHandshakeBytes leaves room for a long chain of RSA certificates. A usual client sends less than 4 KiB.
+// maxHandshakeBytes leaves space for a long chain of RSA certificates. A usual client sends less than 4 KiB.
 const maxHandshakeBytes = 32 << 10
 
 var errHandshakeSize = errors.New("the client sent more than 32 KiB")

@@ -9,16 +9,16 @@ import (
 )
 
 // Fingerprint is the same for failures with the same cause. It lets every node group dead letters by the destination's
-// answer, although only their owner has that answer. Zero is no fingerprint.
+// response, although only their owner has that response. Zero is no fingerprint.
 //
 // Its highest bit is set if it comes from FingerprintOf, and clear if it comes from StatusFingerprint.
 type Fingerprint uint32
 
-// significant is the length of the masked text that counts. Answers are cut at a fixed length before they are masked,
-// so the ends of two answers with the same cause differ.
+// significant is the length of the masked text that counts. Responses are cut at a fixed length before they are masked,
+// so the ends of two responses with the same cause differ.
 const significant = 200
 
-// FingerprintOf hashes class, status, reason and answer of an attempt. It ignores every word with a digit or an @, so
+// FingerprintOf hashes class, status, reason and response of an attempt. It ignores every word with a digit or an @, so
 // ids, amounts, times and addresses make no difference. The result is stored, so a change only splits old groups from
 // new ones.
 func FingerprintOf(a Attempt) Fingerprint {
@@ -52,7 +52,7 @@ func masked(text string) string {
 // String returns eight hex digits.
 func (f Fingerprint) String() string { return fmt.Sprintf("%08x", uint32(f)) }
 
-// ParseFingerprint is the inverse of String. It refuses zero.
+// ParseFingerprint is the inverse of String. It rejects zero.
 func ParseFingerprint(text string) (Fingerprint, error) {
 	n, err := strconv.ParseUint(text, 16, 32)
 	if err != nil || len(text) != 8 || n == 0 {

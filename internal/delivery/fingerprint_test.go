@@ -10,8 +10,8 @@ import (
 )
 
 func TestAFingerprintIgnoresIdsAndNumbersButNotTheCause(t *testing.T) {
-	of := func(status int, answer string) Fingerprint {
-		return FingerprintOf(Attempt{Class: ClassPermanent, Status: status, Reason: "rejected", Body: foreign.Stored([]byte(answer))})
+	of := func(status int, response string) Fingerprint {
+		return FingerprintOf(Attempt{Class: ClassPermanent, Status: status, Reason: "rejected", Body: foreign.Stored([]byte(response))})
 	}
 	one := of(422, `{"id":"ord-48211","by":"ann@example.com","at":"2026-01-02T10:00:00Z","error":"currency is required"}`)
 	require.Equal(t, one, of(422, `{"id":"7","by":"bob@example.org","at":"2027-11-12T23:59:01.5Z","error":"currency is required"}`))

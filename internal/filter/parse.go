@@ -82,7 +82,7 @@ var tokens = regexp.MustCompile(`(?s)(?:[bB]?[rR]|[rR][bB])(?:""".*?"""|'''.*?''
 // placeholder stands for every number of the text. It differs from 0 and 1, which macros add to the tree.
 const placeholder = 7
 
-// hideNumbers replaces the numbers, because the library would round or refuse long ones. Positions do not change.
+// hideNumbers replaces the numbers, because the library would round or reject long ones. Positions do not change.
 func (s *syntax) hideNumbers(text string) string {
 	hidden := []byte(text)
 	for _, at := range tokens.FindAllStringSubmatchIndex(text, -1) {
@@ -163,7 +163,7 @@ func typeSize(e ast.Expr, variables map[string]int) int {
 	case ast.MapKind:
 		keys, values := entriesOf(e.AsMap())
 		return 1 + largest(keys...) + largest(values...)
-	case ast.StructKind: // compile refuses it, but the type check comes first
+	case ast.StructKind: // compile rejects it, but the type check comes first
 		var values []ast.Expr
 		for _, field := range e.AsStruct().Fields() {
 			values = append(values, field.AsStructField().Value())

@@ -1,4 +1,4 @@
-// Package foreign has the type for text from another system: a destination's answer, or a plugin's message.
+// Package foreign has the type for text from another system: a destination's response, or a plugin's message.
 //
 // Such text may quote an event or a secret. So a [Scrubber] removes the secrets when the text arrives, and only
 // consumers of the channel get to see it. It enters the replicated state only as the gap of a source. Reasons, which

@@ -8,17 +8,17 @@ import (
 // Workers runs each function at once, like a go statement, but keeps finished goroutines for the next ones. A new
 // goroutine must grow its stack several times, which can cost more than its work.
 type Workers struct {
-	next    chan func()
-	closed  chan struct{}
-	room    atomic.Int64 // for further idle goroutines
-	close   sync.Once
-	running sync.WaitGroup
+	next     chan func()
+	closed   chan struct{}
+	capacity atomic.Int64 // for further idle goroutines
+	close    sync.Once
+	running  sync.WaitGroup
 }
 
 // NewWorkers returns Workers that keep at most idle goroutines without work. The caller must close them.
 func NewWorkers(idle int) *Workers {
 	w := &Workers{next: make(chan func()), closed: make(chan struct{})}
-	w.room.Store(int64(idle))
+	w.capacity.Store(int64(idle))
 	return w
 }
 
@@ -41,8 +41,8 @@ func (w *Workers) work(f func()) {
 
 // await returns the next function, or nil if this goroutine is not needed.
 func (w *Workers) await() func() {
-	defer w.room.Add(1)
-	if w.room.Add(-1) < 0 {
+	defer w.capacity.Add(1)
+	if w.capacity.Add(-1) < 0 {
 		return nil
 	}
 	select {

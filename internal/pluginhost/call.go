@@ -20,11 +20,11 @@ import (
 	"penstock/plugin/wire"
 )
 
-// The limits of an answer, in bytes.
+// The limits of a response, in bytes.
 const (
-	maxAnswer      = 1 << 20
+	maxResponse    = 1 << 20
 	maxSourceBatch = 64 << 20
-	maxResult      = 1 << 10 // added to maxAnswer for each delivery
+	maxResult      = 1 << 10 // added to maxResponse for each delivery
 )
 
 // exitWait is how long a call with a broken connection waits for the exit status, which explains more.
@@ -32,16 +32,16 @@ const exitWait = 2 * time.Second
 
 func (p *Process) dialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(codec{end: p.end})),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse), grpc.ForceCodecV2(codec{end: p.end})),
 		experimental.WithBufferPool(wire.Buffers),
-		grpc.WithMaxHeaderListSize(maxAnswer),
+		grpc.WithMaxHeaderListSize(maxResponse),
 		grpc.WithStaticStreamWindowSize(wire.WindowBytes), grpc.WithStaticConnWindowSize(wire.WindowBytes),
 		grpc.WithReadBufferSize(wire.BufferBytes), grpc.WithWriteBufferSize(wire.BufferBytes),
 		grpc.WithStreamInterceptor(onlyOutput),
 	}
 }
 
-// onlyOutput refuses go-plugin's broker stream, because every message on it would start a goroutine in the node.
+// onlyOutput rejects go-plugin's broker stream, because every message on it would start a goroutine in the node.
 func onlyOutput(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	if method != "/plugin.GRPCStdio/StreamStdio" {
 		return nil, errors.ErrUnsupported
@@ -49,16 +49,16 @@ func onlyOutput(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, me
 	return open(ctx, d, cc, method, opts...)
 }
 
-// Invoke makes one call. It ends the process if the answer is late, too large or malformed. plugin.ClassOf classifies
+// Invoke makes one call. It ends the process if the response is late, too large or malformed. plugin.ClassOf classifies
 // its errors. They quote the plugin's words: see foreign.In.
-func (p *Process) Invoke(ctx context.Context, method string, request, answer any, opts ...grpc.CallOption) error {
+func (p *Process) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	if err := p.Err(); err != nil {
 		return err
 	}
-	deadline, limit := time.Now().Add(p.spec.Timeout.Duration()), answerLimit(request)
+	deadline, limit := time.Now().Add(p.spec.Timeout.Duration()), responseLimit(request)
 	callCtx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	err := p.conn.Invoke(callCtx, method, request, answer, append([]grpc.CallOption{grpc.MaxCallRecvMsgSize(limit)}, opts...)...)
+	err := p.conn.Invoke(callCtx, method, request, response, append([]grpc.CallOption{grpc.MaxCallRecvMsgSize(limit)}, opts...)...)
 	s, name := status.Convert(err), path.Base(method)
 	switch {
 	case err == nil:
@@ -80,14 +80,14 @@ func (p *Process) Invoke(ctx context.Context, method string, request, answer any
 	return callError{p.Failure(s.Message()), s.Code()}
 }
 
-func answerLimit(request any) int {
+func responseLimit(request any) int {
 	switch r := request.(type) {
 	case *pluginv1.ReadRequest:
 		return maxSourceBatch
 	case *plugin.SinkBatch:
-		return maxAnswer + maxResult*len(r.Deliveries)
+		return maxResponse + maxResult*len(r.Deliveries)
 	}
-	return maxAnswer
+	return maxResponse
 }
 
 // NewStream fails, because the protocol has no streams.

@@ -11,11 +11,11 @@ import (
 	"penstock/plugin/wire"
 )
 
-// maxMessages bounds the messages in one answer. A limit in bytes is not enough, because an empty message takes two
+// maxMessages bounds the messages in one response. A limit in bytes is not enough, because an empty message takes two
 // bytes on the wire and about a hundred in memory.
 const maxMessages = 1 << 18
 
-// codec ends a plugin whose answer is malformed or has too many messages.
+// codec ends a plugin whose response is malformed or has too many messages.
 type codec struct {
 	wire.Codec
 	end func(error)
@@ -30,7 +30,7 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 func decode(b []byte, m proto.Message) error {
-	// A shorter answer has no room for so many messages.
+	// A shorter response has no space for so many messages.
 	if len(b) >= 2*maxMessages && countMessages(b, m.ProtoReflect().Descriptor()) > maxMessages {
 		return fmt.Errorf("more than %d messages", maxMessages)
 	}

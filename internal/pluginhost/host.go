@@ -1,7 +1,7 @@
 // Package pluginhost runs plugins: one process for each source or emitter, over hashicorp/go-plugin.
 //
 // A plugin that dies, hangs, floods or leaks harms only its own source or emitter. The host bounds its time, memory,
-// output and answers, ends it at a bound, and starts it again after a backoff. This is no sandbox: a plugin runs as the
+// output and responses, ends it at a bound, and starts it again after a backoff. This is no sandbox: a plugin runs as the
 // node's user. The meaning of the calls is left to the callers.
 package pluginhost
 

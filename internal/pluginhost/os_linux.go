@@ -22,7 +22,7 @@ func yieldToNode(pid int) {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0)
 }
 
-// shortPath returns a path to an open directory that leaves room for the name of a socket.
+// shortPath returns a path to an open directory that leaves space for the name of a socket.
 func shortPath(dir *os.File) string {
 	if len(dir.Name()) <= 80 {
 		return dir.Name()

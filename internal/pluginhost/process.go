@@ -36,7 +36,7 @@ var ErrStopIgnored = fmt.Errorf("it did not exit within %v of the request to sto
 
 // Conn is the connection to a plugin. *grpc.ClientConn implements it.
 type Conn interface {
-	Invoke(ctx context.Context, method string, request, answer any, opts ...grpc.CallOption) error
+	Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error
 	GetState() connectivity.State
 }
 
@@ -170,7 +170,7 @@ func (p *Process) Kill(cause error) {
 func (p *Process) Close() {
 	defer time.AfterFunc(stopTimeout, func() { p.end(ErrStopIgnored) }).Stop()
 	if p.Err() == nil {
-		// A plugin may exit before it answers.
+		// A plugin may exit before it responds.
 		_ = p.conn.Invoke(p.life, "/plugin.GRPCController/Shutdown", &pluginv1.Empty{}, &pluginv1.Empty{})
 	}
 	<-p.done

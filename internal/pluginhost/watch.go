@@ -40,19 +40,19 @@ func (p *Process) CheckHealth(ctx context.Context) error {
 	if state.Status != health.HealthCheckResponse_SERVING {
 		return fmt.Errorf("health check: the plugin is %v", state.Status)
 	}
-	answer, err := pluginv1.NewConnectorClient(p).Gauges(ctx, &pluginv1.Empty{})
+	response, err := pluginv1.NewConnectorClient(p).Gauges(ctx, &pluginv1.Empty{})
 	if err != nil {
 		return Transient(fmt.Errorf("read gauges: %w", err))
 	}
-	if len(answer.Gauges) > pluginv1.MaxGauges {
-		return fmt.Errorf("it has %d gauges, more than %d", len(answer.Gauges), pluginv1.MaxGauges)
+	if len(response.Gauges) > pluginv1.MaxGauges {
+		return fmt.Errorf("it has %d gauges, more than %d", len(response.Gauges), pluginv1.MaxGauges)
 	}
-	for name := range answer.Gauges {
+	for name := range response.Gauges {
 		if !gaugeName.MatchString(name) {
 			return p.Text(name).Quote(fmt.Errorf("the name of a gauge does not match %v", gaugeName))
 		}
 	}
-	p.gauges.Store(&answer.Gauges)
+	p.gauges.Store(&response.Gauges)
 	return nil
 }
 

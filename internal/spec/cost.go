@@ -77,7 +77,7 @@ func (b *budget) spendYAML(n *yaml3.Node, path, depth int) *yaml3.Node {
 	return nil
 }
 
-// checkLists refuses too many emitters or sources before they are decoded, because "{}," becomes a kilobyte.
+// checkLists rejects too many emitters or sources before they are decoded, because "{}," becomes a kilobyte.
 func checkLists(text []byte) error {
 	var lists struct{ Emitters, Sources []struct{} }
 	_ = json.Unmarshal(text, &lists) // the real decoder reports other mistakes

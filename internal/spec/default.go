@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The values of idempotent_by: the id by which a destination recognises repeats.
+// The values of idempotent_by: the id by which a destination recognises duplicates.
 const (
 	ByEventID = "event-id"
 	ByBatchID = "compaction-id"
@@ -61,15 +61,15 @@ func (c *Channel) settleWindow() {
 	}
 }
 
-// defaultWindow covers the last repeat of an inbound webhook, and a replay of that repeat.
+// defaultWindow covers the last retry of an inbound webhook, and a replay of that retry.
 func (c *Channel) defaultWindow() Duration {
 	if c.Inbound == nil {
 		return defaultWindow
 	}
-	return max(defaultWindow, repeatsFor[c.Inbound.Scheme]+c.Inbound.replayableFor())
+	return max(defaultWindow, retriesFor[c.Inbound.Scheme]+c.Inbound.replayableFor())
 }
 
-// defaultOnFull prefers forgetting old ids to refusing events, unless that would break exactly-once.
+// defaultOnFull prefers forgetting old ids to rejecting events, unless that would break exactly-once.
 func defaultOnFull(s Semantics) string {
 	if s == ExactlyOnce {
 		return OnFullReject

@@ -23,8 +23,8 @@ const (
 	maxTolerance     = Duration(24 * time.Hour)
 )
 
-// repeatsFor is how long each sender may repeat a webhook, by itself or at the push of a button.
-var repeatsFor = map[string]Duration{
+// retriesFor is how long each sender may retry a webhook, by itself or at the push of a button.
+var retriesFor = map[string]Duration{
 	SchemeGitHub:   Duration(72 * time.Hour),
 	SchemeStripe:   Duration(72 * time.Hour),
 	SchemeSlack:    Duration(24 * time.Hour),
@@ -101,9 +101,9 @@ func (c *Channel) InboundWarnings() (out []string) {
 	if in == nil {
 		return nil
 	}
-	if repeats := repeatsFor[in.Scheme]; c.Dedup.Window < repeats {
+	if retries := retriesFor[in.Scheme]; c.Dedup.Window < retries {
 		out = append(out, fmt.Sprintf("dedup.window is %s, but a sender of the scheme %s may retry a webhook for %s; "+
-			"a later retry becomes a second event", c.Dedup.Window, in.Scheme, repeats))
+			"a later retry becomes a second event", c.Dedup.Window, in.Scheme, retries))
 	}
 	if c.Dedup.Window < in.replayableFor() {
 		out = append(out, fmt.Sprintf("dedup.window is %s, less than twice inbound.tolerance (%s); "+

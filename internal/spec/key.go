@@ -24,7 +24,7 @@ func (c *Channel) validateKey(p *problems) {
 }
 
 // DeriveKey returns the values at the JSON Pointers, joined by slashes. Different values may give the same key,
-// which only orders more events than necessary. An empty value is an error, as are those that TextAt refuses.
+// which only orders more events than necessary. An empty value is an error, as are those that TextAt rejects.
 func DeriveKey(doc any, pointers []string) (string, error) {
 	parts := make([]string, len(pointers))
 	for i, pointer := range pointers {

@@ -23,7 +23,7 @@ type document struct {
 	Channels []Channel `yaml:"channels"`
 }
 
-// ParseYAML parses a list of channels under the key "channels" and applies the defaults. Unknown or repeated
+// ParseYAML parses a list of channels under the key "channels" and applies the defaults. Unknown or duplicate
 // keys, wrong types and missing units are reported with line and column. It does not call Validate.
 func ParseYAML(b []byte) ([]Channel, error) {
 	if len(b) > maxDocument {
@@ -83,11 +83,11 @@ func placed(err error, b []byte, root reflect.Type) error {
 	return fmt.Errorf("%d:%d: %s", p.Line, p.Column, message)
 }
 
-// ParseJSON parses one channel and applies the defaults. It rejects unknown and repeated keys. It does not
+// ParseJSON parses one channel and applies the defaults. It rejects unknown and duplicate keys. It does not
 // call Validate.
 func ParseJSON(b []byte) (Channel, error) { return parseJSON("", b) }
 
-// ParseNamedJSON is like ParseJSON for a spec from a client. It uses name if the document has none, and refuses
+// ParseNamedJSON is like ParseJSON for a spec from a client. It uses name if the document has none, and rejects
 // overlong lists before it decodes them.
 func ParseNamedJSON(name string, b []byte) (Channel, error) {
 	if err := checkLists(b); err != nil {
@@ -125,7 +125,7 @@ func placedInJSON(err error, b []byte) error {
 	return placed(found, b, reflect.TypeFor[Channel]())
 }
 
-// UnmarshalJSON decodes over the defaults, and refuses unknown keys.
+// UnmarshalJSON decodes over the defaults, and rejects unknown keys.
 func (c *Channel) UnmarshalJSON(b []byte) error {
 	type plain Channel
 	*c = presetChannel()
@@ -133,7 +133,7 @@ func (c *Channel) UnmarshalJSON(b []byte) error {
 	return strictJSON(b, (*plain)(c))
 }
 
-// UnmarshalJSON decodes over the defaults of the kind, and refuses unknown keys.
+// UnmarshalJSON decodes over the defaults of the kind, and rejects unknown keys.
 func (e *Emitter) UnmarshalJSON(b []byte) error {
 	var keys struct{ Kind string }
 	if err := json.Unmarshal(b, &keys); err != nil {

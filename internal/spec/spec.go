@@ -64,7 +64,7 @@ type Dedup struct {
 
 // The values of dedup.on_full.
 const (
-	OnFullReject  = "reject"  // new ids are refused
+	OnFullReject  = "reject"  // new ids are rejected
 	OnFullShorten = "shorten" // the oldest ids are forgotten early
 )
 

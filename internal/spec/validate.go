@@ -197,7 +197,7 @@ func (p *problems) types(list string, types []string) {
 	}
 }
 
-// validateExactlyOnce checks that every repeat can be recognised: by each destination, and by Penstock for the
+// validateExactlyOnce checks that every duplicate can be recognised: by each destination, and by Penstock for the
 // whole dedup window. That window is about producers, so it does not depend on the emitters' retries.
 func (c *Channel) validateExactlyOnce(p *problems) {
 	if c.Semantics != ExactlyOnce {

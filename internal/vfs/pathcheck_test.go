@@ -47,9 +47,9 @@ func TestPathCheckRaisesNoFalseAlarm(t *testing.T) {
 	for range 3 {
 		require.NoError(t, p.CheckFile(os.Stat, b, a))
 	}
-	refused := func(err error) func(string) (fs.FileInfo, error) {
+	rejected := func(err error) func(string) (fs.FileInfo, error) {
 		return func(string) (fs.FileInfo, error) { return nil, err }
 	}
-	require.NoError(t, p.CheckFile(refused(syscall.EACCES), b, a))
-	require.ErrorIs(t, p.CheckFile(refused(syscall.EIO), b, a), syscall.EIO)
+	require.NoError(t, p.CheckFile(rejected(syscall.EACCES), b, a))
+	require.ErrorIs(t, p.CheckFile(rejected(syscall.EIO), b, a), syscall.EIO)
 }

@@ -21,7 +21,7 @@ const piece = 256 << 10
 type recorder struct {
 	vfs.File
 	can           error // the result of SetDirect
-	refuse        error // of a direct write
+	reject        error // of a direct write
 	stuck         error // of WriteOut
 	direct        bool
 	around, total int64
@@ -42,8 +42,8 @@ func (r *recorder) SetDirect(on bool) error {
 }
 
 func (r *recorder) Write(p []byte) (int, error) {
-	if r.direct && r.refuse != nil {
-		return 0, &os.PathError{Op: "write", Err: r.refuse}
+	if r.direct && r.reject != nil {
+		return 0, &os.PathError{Op: "write", Err: r.reject}
 	}
 	n, err := r.File.Write(p)
 	if r.total += int64(n); r.direct {
@@ -100,7 +100,7 @@ func TestPiecesHoldTheWrittenBytes(t *testing.T) {
 func TestPiecesUseThePageCacheWithoutDirectIO(t *testing.T) {
 	for name, r := range map[string]*recorder{
 		"it says so":          {can: errors.ErrUnsupported},
-		"it says so too late": {refuse: syscall.EINVAL},
+		"it says so too late": {reject: syscall.EINVAL},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fsys := memfs.New()
@@ -122,7 +122,7 @@ func TestPiecesUseThePageCacheWithoutDirectIO(t *testing.T) {
 
 func TestAPieceThatCannotBeWrittenIsAnError(t *testing.T) {
 	full := syscall.ENOSPC
-	for name, r := range map[string]*recorder{"around": {refuse: full}, "through": {can: errors.ErrUnsupported, stuck: full}} {
+	for name, r := range map[string]*recorder{"around": {reject: full}, "through": {can: errors.ErrUnsupported, stuck: full}} {
 		t.Run(name, func(t *testing.T) {
 			f, err := memfs.New().Create("/f")
 			require.NoError(t, err)

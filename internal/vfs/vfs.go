@@ -88,7 +88,7 @@ type Writeback interface {
 	WriteOut(off, n int64) error
 }
 
-// FreeSpacer is implemented by file systems that know how much room is left.
+// FreeSpacer is implemented by file systems that know how much space is left.
 type FreeSpacer interface {
 	// FreeBytes returns the space available to this process on dir's file system.
 	FreeBytes(dir string) (int64, error)

@@ -10,13 +10,13 @@ import (
 	"penstock/jepsen/history"
 )
 
-// listing is one look at the dead letters that was answered.
+// listing is one look at the dead letters that succeeded.
 type listing struct {
 	from, to int64
 	fresh    []history.Seen
 }
 
-// checkBudgets: an event that its destination refuses becomes a dead letter when its ttl is over by the
+// checkBudgets: an event that its destination rejects becomes a dead letter when its ttl is over by the
 // harness's own clock: never before, and no later than one backoff after it. While no owner can give it up,
 // it waits until one can.
 //
@@ -29,8 +29,8 @@ func checkBudgets(in Input, f *facts) *Result {
 	}
 	ttl := time.Duration(in.Expect.TTLNanos)
 	written := map[string]pair{} // by position
-	for _, answers := range repeats(f) {
-		for _, p := range answers {
+	for _, responses := range resends(f) {
+		for _, p := range responses {
 			if p.complete != nil && p.complete.Type == history.OK && p.complete.Acks[0].DuplicateOf == "" {
 				written[p.complete.Acks[0].Position] = p
 			}
@@ -52,7 +52,7 @@ func checkBudgets(in Input, f *facts) *Result {
 			dead[s.Position] = true
 			p, known := written[s.Position]
 			if !known {
-				continue // of a write whose answer did not arrive
+				continue // of a write whose response did not arrive
 			}
 			if !strings.HasPrefix(p.invoke.IDs[0], "doomed") {
 				r.fail("%s at %s is a dead letter, and its destination rejects nothing of the kind", p.invoke.IDs[0], s.Position)

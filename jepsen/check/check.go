@@ -147,7 +147,7 @@ type Liveness struct {
 // Input is the evidence of one run.
 type Input struct {
 	Expect       Expect
-	Began        int64 // the start of the run in Unix nanoseconds; needed only with Acts, Selections, Prompt or TimedAttempts
+	Began        int64 // the start of the run in Unix nanoseconds; needed only with Actions, Selections, Prompt or TimedAttempts
 	Emitters     []EmitterInfo
 	Actions      []history.Action
 	Ops          []history.Op
@@ -184,7 +184,7 @@ func Judge(in Input) Verdict {
 	known.setHorizon(max(horizonOf(in), known.firstIndexSince(in.Expect.Expired)))
 	fencing := checkFencing
 	if in.Expect.Bucket {
-		fencing = checkOneHolder
+		fencing = checkOneActiveNode
 	}
 	checks := []func(Input, *facts) *Result{
 		checkEvidence, checkSet, checkPositions, checkDivergence, checkWriterOrder, checkOffsets, checkLinearizable,

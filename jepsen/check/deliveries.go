@@ -55,7 +55,7 @@ func deadBy(in Input) map[string]map[string]bool {
 
 // checkDeliveries: each stored event that an emitter selects reached its destination or is a dead letter;
 // a destination got nothing
-// that is not stored. Repeats are allowed by at-least-once; they are counted.
+// that is not stored. Duplicates are allowed by at-least-once; they are counted.
 func checkDeliveries(in Input, f *facts) *Result {
 	r := newResult("deliveries")
 	kept := keptBy(in.Attempts)
@@ -153,8 +153,8 @@ func changed(r *Result, f *facts, in Input, emitter, event, sum, where string) {
 	}
 }
 
-// checkIDs: on every repeat a delivery carries the same batch id and webhook id, and a batch has
-// the same members in the same order (I6). A repeat may leave out members that were resolved meanwhile, never
+// checkIDs: on every retry a delivery carries the same batch id and webhook id, and a batch has
+// the same members in the same order (I6). A retry may leave out members that were resolved meanwhile, never
 // add or reorder one.
 func checkIDs(in Input, f *facts) *Result {
 	r := newResult("ids")

@@ -16,7 +16,7 @@ type EmitterInfo struct {
 	Ordered       bool   // by key
 	Total         bool   // across keys too
 	AtMostOnce    bool
-	// GivesUp means that a delivery can become a dead letter: after a permanent refusal, or when Budget is spent.
+	// GivesUp means that a delivery can become a dead letter: after a permanent rejection, or when Budget is spent.
 	GivesUp bool
 	Budget  Budget
 	// Selections are in the order of the specs. Without any, the emitter gets every event.

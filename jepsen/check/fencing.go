@@ -13,12 +13,12 @@ import (
 // attempts in flight when the lease expired, and those that a paused process sends when it resumes.
 const lingering = int64(6e9)
 
-// burst is how many of them there may be: what a process can have under way at once (16 by default), with room.
+// burst is how many of them there may be: what a process can have under way at once (16 by default), with a margin.
 const burst = 48
 
 // handOver is how long an owner that lives may take to learn that one of its emitters goes to another node to
 // even out the load: it holds its lease and sends on, as fast as the destination takes it, until it has
-// applied the entry or an outcome is refused.
+// applied the entry or an outcome is rejected.
 const handOver = skew / 4
 
 // skew is how far the stamps of the log may be from the clock of the destinations.

@@ -10,9 +10,9 @@ const strictAttempts = 4
 
 // tried is what the destination of an emitter saw of one event.
 type tried struct {
-	all, refused    int // refused: it did not answer 200
+	all, rejected   int // rejected: it did not return 200
 	forGood, poison bool
-	lastRefusal     int64 // since the start of the run
+	lastRejection   int64 // since the start of the run
 }
 
 // triesOf counts the attempts by emitter and event, and those of all its events by emitter alone.
@@ -25,7 +25,7 @@ func triesOf(in Input) map[string]tried {
 				t := tries[name]
 				t.all++
 				if status != http.StatusOK {
-					t.refused, t.lastRefusal = t.refused+1, in.since(max(a.At, a.Until))
+					t.rejected, t.lastRejection = t.rejected+1, in.since(max(a.At, a.Until))
 				}
 				t.forGood = t.forGood || status == http.StatusBadRequest
 				t.poison = t.poison || status == http.StatusUnprocessableEntity
@@ -45,24 +45,24 @@ func mayGiveUp(f *facts, e EmitterInfo, event string) bool {
 		return true
 	case e.Budget == Seconds:
 		v := f.fateOf(e.Channel, event)
-		return v == nil || refusedSince(f, e.Name, v.sentAt)
+		return v == nil || rejectedSince(f, e.Name, v.sentAt)
 	default:
-		return e.Budget == FourAttempts && t.refused > 0 && t.all >= strictAttempts
+		return e.Budget == FourAttempts && t.rejected > 0 && t.all >= strictAttempts
 	}
 }
 
-// refusedSince reports whether a destination has refused anything since a time, or so shortly before that the breaker
+// rejectedSince reports whether a destination has rejected anything since a time, or so shortly before that the breaker
 // may still have been open.
-func refusedSince(f *facts, emitter string, since int64) bool {
+func rejectedSince(f *facts, emitter string, since int64) bool {
 	t := f.tries[emitter]
-	return t.refused > 0 && t.lastRefusal >= since-recovery
+	return t.rejected > 0 && t.lastRejection >= since-recovery
 }
 
 // mayLose reports whether an at-most-once emitter had a reason to lose an event: its attempt failed, its time ended
 // during an outage, or its run ended between the claim and the attempt.
 func mayLose(in Input, f *facts, e EmitterInfo, event string) bool {
 	v := f.fateOf(e.Channel, event)
-	return v == nil || f.tries[e.Name+" "+event].all > 0 || e.Budget == Seconds && refusedSince(f, e.Name, v.sentAt) ||
+	return v == nil || f.tries[e.Name+" "+event].all > 0 || e.Budget == Seconds && rejectedSince(f, e.Name, v.sentAt) ||
 		overlaps(faultSpans(in, e.Name), v.sentAt, math.MaxInt64)
 }
 
@@ -80,6 +80,6 @@ func checkGivenUp(r *Result, in Input, f *facts, emitter, event, where string) {
 	case !e.GivesUp:
 		r.fail("%s is a dead letter of %s (%s), which never gives up", event, emitter, where)
 	default:
-		r.fail("%s is a dead letter of %s (%s) after %d attempts, of which the destination rejected %d", event, emitter, where, t.all, t.refused)
+		r.fail("%s is a dead letter of %s (%s) after %d attempts, of which the destination rejected %d", event, emitter, where, t.all, t.rejected)
 	}
 }

@@ -8,8 +8,8 @@ import (
 // inTransit is how long a destination may take to record a request that a node has already begun.
 const inTransit = int64(1e9)
 
-// checkOneHolder verifies that two processes on one bucket never both acknowledge or deliver.
-func checkOneHolder(in Input, f *facts) *Result {
+// checkOneActiveNode verifies that two processes on one bucket never both acknowledge or deliver.
+func checkOneActiveNode(in Input, f *facts) *Result {
 	r := newResult("one active node")
 	log := in.Logs["bucket"]
 	if log == nil || log.Problem != "" {
@@ -22,9 +22,9 @@ func checkOneHolder(in Input, f *facts) *Result {
 	return r.compared(int(min(r.Numbers["acks"], r.Numbers["attempts"])), false, "")
 }
 
-// oneAcknowledges demands that a node acknowledges only entries of its own epochs. It must also refuse each request
+// oneAcknowledges demands that a node acknowledges only entries of its own epochs. It must also reject each request
 // that was sent after an acknowledgement in a later epoch.
-func oneAcknowledges(r *Result, f *facts, holders []oracle.ActiveNode) {
+func oneAcknowledges(r *Result, f *facts, activeNodes []oracle.ActiveNode) {
 	firstAck, lastSent := map[uint64]int64{}, map[uint64]int64{} // by epoch
 	for _, op := range f.ops {
 		sent := f.pairs[opKey{op.Client, op.Seq}].invoke
@@ -32,7 +32,7 @@ func oneAcknowledges(r *Result, f *facts, holders []oracle.ActiveNode) {
 			continue
 		}
 		r.Numbers["acks"]++
-		h := lastHolder(holders, func(h oracle.ActiveNode) bool { return h.First <= op.Index })
+		h := lastActiveNode(activeNodes, func(h oracle.ActiveNode) bool { return h.First <= op.Index })
 		if h.Node != op.Node {
 			r.fail("%s acknowledged entry %d, which belongs to epoch %d of %s", op.Node, op.Index, h.Epoch, h.Node)
 			continue
@@ -52,8 +52,8 @@ func oneAcknowledges(r *Result, f *facts, holders []oracle.ActiveNode) {
 	}
 }
 
-// oneDelivers allows a former holder only the requests that it had begun before a handover or a pause.
-func oneDelivers(r *Result, in Input, holders []oracle.ActiveNode) {
+// oneDelivers allows a former active node only the requests that it had begun before a handover or a pause.
+func oneDelivers(r *Result, in Input, activeNodes []oracle.ActiveNode) {
 	woke := map[string][]int64{}
 	for _, f := range in.Faults {
 		if f.Phase == history.Woke {
@@ -63,7 +63,7 @@ func oneDelivers(r *Result, in Input, holders []oracle.ActiveNode) {
 	late := map[uint64]int{} // by epoch
 	for _, a := range in.Attempts {
 		r.Numbers["attempts"]++
-		h := lastHolder(holders, func(h oracle.ActiveNode) bool { return h.Since <= a.At })
+		h := lastActiveNode(activeNodes, func(h oracle.ActiveNode) bool { return h.Since <= a.At })
 		if h.Node == a.From {
 			continue
 		}
@@ -74,8 +74,8 @@ func oneDelivers(r *Result, in Input, holders []oracle.ActiveNode) {
 	}
 }
 
-func lastHolder(holders []oracle.ActiveNode, matches func(oracle.ActiveNode) bool) (last oracle.ActiveNode) {
-	for _, h := range holders {
+func lastActiveNode(activeNodes []oracle.ActiveNode, matches func(oracle.ActiveNode) bool) (last oracle.ActiveNode) {
+	for _, h := range activeNodes {
 		if matches(h) {
 			last = h
 		}

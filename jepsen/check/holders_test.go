@@ -36,6 +36,6 @@ func TestAFormerHolderMayOnlyFinishItsRequests(t *testing.T) {
 				{Client: "a", F: history.Write, Type: history.OK, T: 20e9, Node: "n1", Index: c.index},
 			},
 		}
-		require.Equal(t, c.want, checkOneHolder(in, gather(in.Ops)).Status, name)
+		require.Equal(t, c.want, checkOneActiveNode(in, gather(in.Ops)).Status, name)
 	}
 }

@@ -55,7 +55,7 @@ func checkIsolation(in Input, f *facts) *Result {
 	if !slices.ContainsFunc(in.Emitters, func(e EmitterInfo) bool { return e.Prompt > 0 }) {
 		return r.leaveOut("the workload states no time for a delivery")
 	}
-	checkAnswers(r, in, f)
+	checkResponses(r, in, f)
 	arrivals := map[string]int64{}
 	for _, a := range slices.Backward(in.Attempts) {
 		for _, event := range a.KeptEvents() {
@@ -70,7 +70,7 @@ func checkIsolation(in Input, f *facts) *Result {
 	return r.compared(int(r.Numbers["deliveries"]), true, "the faults left no calm time")
 }
 
-func checkAnswers(r *Result, in Input, f *facts) {
+func checkResponses(r *Result, in Input, f *facts) {
 	busy := faultSpans(in, "")
 	for _, op := range f.ops {
 		sent := f.pairs[opKey{op.Client, op.Seq}].invoke
@@ -81,7 +81,7 @@ func checkAnswers(r *Result, in Input, f *facts) {
 		changing := in.acted(func(a history.Action) bool {
 			return a.Kind == history.Spec && a.Channel == op.Channel && a.From <= op.T && sent.T <= a.To
 		})
-		if prompt && !changing && op.Status != http.StatusUnauthorized && !in.Expect.Bucket { // a standby always refuses
+		if prompt && !changing && op.Status != http.StatusUnauthorized && !in.Expect.Bucket { // a standby rejects every write
 			r.fail("%s rejected a write to %s at %v, when no fault acted: %s", op.Node, op.Channel, round(op.T), op.Error)
 		}
 	}
@@ -105,7 +105,7 @@ func checkArrivals(r *Result, in Input, f *facts, e EmitterInfo, arrivals map[st
 	}
 }
 
-// inFlight is how long after an answer an attempt may arrive that began before it.
+// inFlight is how long after a response an attempt may arrive that began before it.
 const inFlight = int64(50 * time.Millisecond)
 
 // checkWaits verifies that Retry-After holds back an event and its key, also across a restart or a move. It looks only
@@ -119,9 +119,9 @@ func checkWaits(in Input, f *facts) *Result {
 		for _, event := range a.Events {
 			tried[a.Emitter+" "+event] = true
 		}
-		v, answered := f.fateOf(e.Channel, a.Events[0]), in.since(a.Until)
+		v, responded := f.fateOf(e.Channel, a.Events[0]), in.since(a.Until)
 		if a.RetryAfter == 0 || !first || e.AtMostOnce || e.BackoffMax == 0 || e.first(v) != sends || in.mayBeCopy(a) || in.discarded(e.Name) > 0 ||
-			e.Budget == Seconds || overlaps(busy, v.sentAt, answered+int64(time.Second)) {
+			e.Budget == Seconds || overlaps(busy, v.sentAt, responded+int64(time.Second)) {
 			continue
 		}
 		r.Numbers["waits"]++
@@ -132,7 +132,7 @@ func checkWaits(in Input, f *facts) *Result {
 			}
 			if next.Emitter == a.Emitter && next.At > a.Until+inFlight && sharesKey(f, e, a, next) && !in.mayBeCopy(next) && !in.replaysByID(e.Name, in.since(next.At)) &&
 				!mayNotKnowTheWait(in, e, a, next) {
-				r.fail("%s was told at %v to wait %v with %s, and sent %v after %v", e.Name, round(answered), a.RetryAfter, a.Events[0], next.Events, round(next.At-a.Until))
+				r.fail("%s was told at %v to wait %v with %s, and sent %v after %v", e.Name, round(responded), a.RetryAfter, a.Events[0], next.Events, round(next.At-a.Until))
 			}
 		}
 	}
@@ -164,7 +164,7 @@ func commonKey(f *facts, e EmitterInfo, a destination.Attempt) (key string) {
 	return key
 }
 
-// outlives reports whether the process that sent an attempt ended before the answer.
+// outlives reports whether the process that sent an attempt ended before the response.
 func outlives(in Input, a destination.Attempt, f history.Fault) bool {
 	return f.Phase == history.Exited && in.since(a.At)-inFlight <= f.T && f.T <= in.since(a.Until) && slices.Contains(f.Targets, a.From)
 }
@@ -188,7 +188,7 @@ func checkBounds(in Input, f *facts) *Result {
 		}
 		sender := a.Emitter + " " + a.From
 		running[sender] = append(slices.DeleteFunc(running[sender], func(end int64) bool { return end <= a.At+int64(time.Millisecond) }), a.Until)
-		probes := min(f.tries[e.Name].refused, 2) // each of the two breakers may send one beside the others
+		probes := min(f.tries[e.Name].rejected, 2) // each of the two breakers may send one beside the others
 		if n := len(running[sender]); n > e.Concurrency+probes {
 			r.fail("%s had %d attempts running at %v, and its concurrency is %d", sender, n, round(in.since(a.At)), e.Concurrency)
 		}

@@ -13,10 +13,10 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// linearizableBound limits the search for one partition; past it the answer is UNKNOWN.
+// linearizableBound limits the search for one partition; past it the response is UNKNOWN.
 const linearizableBound = 5 * time.Second
 
-// checkOffsets: per (source, partition) the records are 1, 2, 3, … without gap or repeat, and reach at least
+// checkOffsets: per (source, partition) the records are 1, 2, 3, … without gap or duplicate, and reach at least
 // as far as the highest acknowledged or read offset.
 func checkOffsets(in Input, f *facts) *Result {
 	r := newResult("source offsets")

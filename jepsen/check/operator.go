@@ -9,7 +9,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-const noActs = "no operator did this during the run"
+const noActions = "no operator did this during the run"
 
 // checkJobs verifies that a replay job skips nothing: each event that it had to send has arrived, or the job counts it
 // as failed or gone.
@@ -36,17 +36,17 @@ func checkJobs(in Input, f *facts) *Result {
 			r.fail("a %s for %s is done, but %d events have not arrived, such as %s: %+v", a.Kind, a.Receiver, len(missing), missing[0], *j)
 		}
 	}
-	return r.compared(len(r.Numbers), true, noActs)
+	return r.compared(len(r.Numbers), true, noActions)
 }
 
-// mayFail reports whether the destination or the receiver's selection may have refused an event of a job.
+// mayFail reports whether the destination or the receiver's selection may have rejected an event of a job.
 func mayFail(in Input, f *facts, job history.Action) bool {
 	e, _ := in.emitter(job.Receiver)
 	selects := slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.Tenants != nil || s.Types != nil || s.None })
-	return selects || refusedSince(f, e.Name, job.From)
+	return selects || rejectedSince(f, e.Name, job.From)
 }
 
-// arrivedSince counts an attempt from its answer, because only then can it close a dead letter.
+// arrivedSince counts an attempt from its response, because only then can it close a dead letter.
 func arrivedSince(in Input, emitter string, from int64) map[string]bool {
 	arrived := map[string]bool{}
 	for _, a := range in.Attempts {
@@ -121,7 +121,7 @@ func checkPauses(in Input, _ *facts) *Result {
 			}
 		}
 	}
-	return r.compared(int(r.Numbers["pauses"]), true, noActs)
+	return r.compared(int(r.Numbers["pauses"]), true, noActions)
 }
 
 func (in Input) replaysByID(receiver string, at int64) bool {
@@ -142,5 +142,5 @@ func checkAudit(in Input, _ *facts) *Result {
 			r.fail("the audit trail lacks the %s at %v, whose reason was %q", a.Kind, round(a.From), a.Reason)
 		}
 	}
-	return r.compared(int(r.Numbers["acts"]), true, noActs)
+	return r.compared(int(r.Numbers["acts"]), true, noActions)
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // checkKeyOrder verifies that the first arrivals of each key are in log order, and with order total those of all keys.
-// Each key belongs to one writer, which numbers its events. A repeat may come late, and so may a replay of an event
+// Each key belongs to one writer, which numbers its events. A duplicate may come late, and so may a replay of an event
 // that was poison or a dead letter. A job of delivered events has an order of its own, which only a sink can tell apart.
 func checkKeyOrder(in Input, f *facts) *Result {
 	r := newResult("order per key")
@@ -26,8 +26,8 @@ func checkKeyOrder(in Input, f *facts) *Result {
 				byJob[a.Job] = newOrder(f, e)
 			}
 			for _, event := range a.KeptEvents() {
-				// A job may give up on a refused event, and its next owner may try again.
-				if a.Job == "" && in.mayBeCopy(a) || a.Job != "" && f.tries[e.Name+" "+event].refused > 0 {
+				// A job may give up on a rejected event, and its next owner may try again.
+				if a.Job == "" && in.mayBeCopy(a) || a.Job != "" && f.tries[e.Name+" "+event].rejected > 0 {
 					byJob[a.Job].seen[event] = true
 				}
 				byJob[a.Job].arrive(r, event)

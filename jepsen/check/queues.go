@@ -73,14 +73,14 @@ func (c queueCheck) message(op *history.Op, s history.Seen) *queued {
 
 func endOf(call *history.Op) int64 { return call.T + int64(call.Lease-Tolerance(call.Lease)) }
 
-func (c queueCheck) received(call, answer *history.Op) {
-	for _, s := range answer.Seen {
+func (c queueCheck) received(call, response *history.Op) {
+	for _, s := range response.Seen {
 		m := c.message(call, s)
 		if m.leases[s.Receives] != nil {
-			c.fail("P10: %s gave out receive %d of %q twice, the second time at %v", call.Channel, s.Receives, s.ID, round(answer.T))
+			c.fail("P10: %s gave out receive %d of %q twice, the second time at %v", call.Channel, s.Receives, s.ID, round(response.T))
 		}
-		m.leases[s.Receives] = &lease{got: answer.T, ends: endOf(call)}
-		m.firstGot, m.lastAsked = min(m.firstGot, answer.T), max(m.lastAsked, call.T)
+		m.leases[s.Receives] = &lease{got: response.T, ends: endOf(call)}
+		m.firstGot, m.lastAsked = min(m.firstGot, response.T), max(m.lastAsked, call.T)
 		c.Numbers["receives"]++
 		if !strings.HasPrefix(s.ID, call.Channel) && s.Receives == 1 {
 			c.Numbers["moved"]++
@@ -88,25 +88,25 @@ func (c queueCheck) received(call, answer *history.Op) {
 	}
 }
 
-func (c queueCheck) settled(call, answer *history.Op) {
+func (c queueCheck) settled(call, response *history.Op) {
 	s := call.Seen[0]
 	m, acknowledges := c.message(call, s), call.F == history.Acknowledge
 	l := m.leases[s.Receives]
 	switch {
 	case l == nil: // the history has a hole
-	case answer.Status == http.StatusBadRequest && !acknowledges && answer.T >= endOf(call):
+	case response.Status == http.StatusBadRequest && !acknowledges && response.T >= endOf(call):
 		// The node may have asked the owner twice, and the lease of its first try may be over.
 		l.ends = min(l.ends, endOf(call))
-	case answer.Status == http.StatusBadRequest && answer.T < l.ends && (acknowledges || m.ackBegun > answer.T):
-		c.fail("P11: %s rejected the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(answer.T), answer.Error)
-	case answer.Type == history.Fail:
+	case response.Status == http.StatusBadRequest && response.T < l.ends && (acknowledges || m.ackBegun > response.T):
+		c.fail("P11: %s rejected the handle of %q at %v, although its lease lasted: %s", call.Node, s.ID, round(response.T), response.Error)
+	case response.Type == history.Fail:
 	case acknowledges:
 		c.acked[s.ID] = true
-		if answer.Type == history.OK {
-			m.ackedAt = min(m.ackedAt, answer.T)
+		if response.Type == history.OK {
+			m.ackedAt = min(m.ackedAt, response.T)
 			c.Numbers["acknowledged"]++
 		}
-	case answer.Type == history.OK && call.Lease > 0:
+	case response.Type == history.OK && call.Lease > 0:
 		l.ends = endOf(call)
 	default:
 		l.ends = min(l.ends, endOf(call))

@@ -35,11 +35,11 @@ func TestTheCheckOfQueuesFindsEachBrokenPromise(t *testing.T) {
 			if s.f == history.Receive {
 				call.Lease = 10 * time.Second
 			}
-			answer := call
-			if answer.T, answer.Status, answer.Type = call.T+1, s.status, history.OK; s.status != ok {
-				answer.Type = history.Fail
+			response := call
+			if response.T, response.Status, response.Type = call.T+1, s.status, history.OK; s.status != ok {
+				response.Type = history.Fail
 			}
-			in.Ops = append(in.Ops, call, answer)
+			in.Ops = append(in.Ops, call, response)
 		}
 		r := checkQueues(in, gather(in.Ops))
 		require.Equal(t, want == "", r.Status == Pass, "%s: %v", want, r.Violations)

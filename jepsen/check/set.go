@@ -251,7 +251,7 @@ func checkDivergence(in Input, f *facts) *Result {
 				start = seen[0].Position
 			}
 		}
-		// Only a node that answers 410 below some index may start later; such a one is the exception, so say
+		// Only a node that returns 410 below some index may start later; such a one is the exception, so say
 		// how much was compared.
 		reference := from(f.final[channel][nodes[0]], start)
 		r.Numbers["compared "+channel] = int64(len(reference))

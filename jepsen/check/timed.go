@@ -30,9 +30,9 @@ const untimed = "no window and no budget ends during such a run"
 // round returns a time since the start of the run for people.
 func round(nanos int64) time.Duration { return time.Duration(nanos).Round(10 * time.Millisecond) }
 
-// repeats returns the answers about each id of the timed channel, in the order of the requests. One that is
+// resends returns the responses about each id of the timed channel, in the order of the requests. One that is
 // not known, or still open, is among them.
-func repeats(f *facts) map[string][]pair {
+func resends(f *facts) map[string][]pair {
 	byID := map[string][]pair{}
 	for _, p := range f.pairs {
 		if p.invoke != nil && p.invoke.F == history.Resend {
@@ -52,17 +52,17 @@ func checkWindows(in Input, f *facts) *Result {
 	if in.Expect.WindowNanos == 0 {
 		return r.leaveOut(untimed)
 	}
-	byID := repeats(f)
+	byID := resends(f)
 	for _, id := range sortedKeys(byID) {
 		checkWindow(r, time.Duration(in.Expect.WindowNanos), behind(in), id, byID[id])
 	}
 	return r.compared(int(r.Numbers["duplicates just before the end"]), false, "")
 }
 
-func checkWindow(r *Result, window, behind time.Duration, id string, answers []pair) {
+func checkWindow(r *Result, window, behind time.Duration, id string, responses []pair) {
 	var first *pair // the event that the id stands for now
 	unclear, underWay := false, false
-	for _, p := range answers {
+	for _, p := range responses {
 		if p.complete == nil || p.complete.Type == history.Info {
 			underWay = true // a node goes on with a request whose connection has broken
 			// It may have been taken, unless the window was still open.

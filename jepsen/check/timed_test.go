@@ -64,8 +64,8 @@ func (in *timed) judge(check func(Input, *facts) *Result) *Result {
 	return check(in.Input, gather(in.Ops))
 }
 
-func at(index int) history.Ack     { return history.Ack{Position: fmt.Sprintf("%d.0", index)} }
-func repeat(index int) history.Ack { return history.Ack{DuplicateOf: fmt.Sprintf("%d.0", index)} }
+func at(index int) history.Ack        { return history.Ack{Position: fmt.Sprintf("%d.0", index)} }
+func duplicate(index int) history.Ack { return history.Ack{DuplicateOf: fmt.Sprintf("%d.0", index)} }
 
 // A window that had lost one of its sixteen parts was accepted as complete.
 func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
@@ -76,7 +76,7 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 	}{
 		"as it should be": {func(in *timed) {
 			in.sent(0, "a", history.OK, at(5))
-			in.sent(last, "a", history.OK, repeat(5))
+			in.sent(last, "a", history.OK, duplicate(5))
 			in.sent(later, "a", history.OK, at(9))
 		}, ""},
 		"forgotten before the window ends": {func(in *timed) {
@@ -85,16 +85,16 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 		}, "taken twice"},
 		"never forgotten": {func(in *timed) {
 			in.sent(0, "a", history.OK, at(5))
-			in.sent(last, "a", history.OK, repeat(5))
-			in.sent(later, "a", history.OK, repeat(5))
+			in.sent(last, "a", history.OK, duplicate(5))
+			in.sent(later, "a", history.OK, duplicate(5))
 		}, "still known"},
 		"a duplicate of another event": {func(in *timed) {
 			in.sent(0, "a", history.OK, at(5))
-			in.sent(last, "a", history.OK, repeat(4))
+			in.sent(last, "a", history.OK, duplicate(4))
 		}, "duplicate of 4.0"},
 		"too late for either claim": {func(in *timed) {
 			in.sent(0, "a", history.OK, at(5))
-			in.sent(last, "a", history.OK, repeat(5))
+			in.sent(last, "a", history.OK, duplicate(5))
 			in.sent(timedWindow, "a", history.OK, at(8))
 		}, ""},
 		"an unknown response in the window changes nothing": {func(in *timed) {
@@ -104,17 +104,17 @@ func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 		}, "taken twice"},
 		"a request whose connection broke in the window may be taken after it": {func(in *timed) {
 			in.sent(0, "b", history.OK, at(4))
-			in.sent(last, "b", history.OK, repeat(4))
+			in.sent(last, "b", history.OK, duplicate(4))
 			in.sent(0, "a", history.OK, at(5))
 			in.sent(last, "a", history.Info)
-			in.sent(later, "a", history.OK, repeat(9))
+			in.sent(later, "a", history.OK, duplicate(9))
 		}, ""},
 		"an unknown response after it may have been the new first": {func(in *timed) {
 			in.sent(0, "b", history.OK, at(4))
-			in.sent(last, "b", history.OK, repeat(4))
+			in.sent(last, "b", history.OK, duplicate(4))
 			in.sent(0, "a", history.OK, at(5))
 			in.sent(later, "a", history.Info)
-			in.sent(later+time.Second, "a", history.OK, repeat(9))
+			in.sent(later+time.Second, "a", history.OK, duplicate(9))
 		}, ""},
 	}
 	for name, c := range cases {
@@ -153,7 +153,7 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 			in.sent(0, "doomed-0", history.OK, at(4))
 			in.op(10100*time.Millisecond, history.Op{F: history.DeadLetters}, history.OK, history.Op{Seen: []history.Seen{{Position: "4.0"}}})
 			in.sent(0, c.id, history.OK, at(5))
-			in.refused("n1", 0, min(c.dead, timedTTL))
+			in.rejected("n1", 0, min(c.dead, timedTTL))
 			in.letters(25*time.Second, c.dead, "5.0")
 			if c.plant != nil {
 				c.plant(in)
@@ -164,7 +164,7 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 }
 
 // refused records an attempt of a node at the event doomed-1 in each second from one time of the run to another.
-func (in *timed) refused(node string, from, to time.Duration) {
+func (in *timed) rejected(node string, from, to time.Duration) {
 	for at := from; at <= to; at += time.Second {
 		in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began + int64(at), From: node, Events: []string{"/jepsen/c doomed-1"}})
 	}
@@ -183,30 +183,30 @@ func TestTheTTLStartsWithTheFirstRecordedAttempt(t *testing.T) {
 		dead  time.Duration
 		says  string
 	}{
-		"a fault delays the first attempt": {func(in *timed) { in.fault("partition", 0, 6*s); in.refused("n1", 6*s, 36*s) }, 37 * s, ""},
-		"but it excuses no more than that": {func(in *timed) { in.fault("partition", 0, 6*s); in.refused("n1", 6*s, 40*s) }, 40 * s, late},
+		"a fault delays the first attempt": {func(in *timed) { in.fault("partition", 0, 6*s); in.rejected("n1", 6*s, 36*s) }, 37 * s, ""},
+		"but it excuses no more than that": {func(in *timed) { in.fault("partition", 0, 6*s); in.rejected("n1", 6*s, 40*s) }, 40 * s, late},
 		"the first owner could not commit its attempts": {func(in *timed) {
 			in.fault("partition", 0, 6*s)
-			in.refused("n1", 0, 4*s)
-			in.refused("n2", 5*s, 35*s)
+			in.rejected("n1", 0, 4*s)
+			in.rejected("n2", 5*s, 35*s)
 		}, 36 * s, ""},
 		"the owner was started again before it could commit": {func(in *timed) {
 			in.fault("fsync-slow", 0, 6*s)
 			in.Faults = append(in.Faults, history.Fault{T: int64(4500 * time.Millisecond), Phase: history.Exited, Targets: []string{"n1"}},
 				history.Fault{T: int64(4600 * time.Millisecond), Phase: history.Started, Targets: []string{"n1"}})
-			in.refused("n1", 0, 35*s)
+			in.rejected("n1", 0, 35*s)
 		}, 36 * s, ""},
-		"an owner that stays does not begin again": {func(in *timed) { in.fault("partition", 0, 6*s); in.refused("n1", 0, 35*s) }, 36 * s, late},
+		"an owner that stays does not begin again": {func(in *timed) { in.fault("partition", 0, 6*s); in.rejected("n1", 0, 35*s) }, 36 * s, late},
 		"a new owner must go on with a committed attempt": {func(in *timed) {
 			in.fault("partition", 4*s, 6*s)
-			in.refused("n1", 0, 4*s)
-			in.refused("n2", 5*s, 35*s)
+			in.rejected("n1", 0, 4*s)
+			in.rejected("n2", 5*s, 35*s)
 		}, 36 * s, late},
-		"the first attempt is late without a fault":  {func(in *timed) { in.refused("n1", 6*s, 36*s) }, 37 * s, late},
-		"a slow disk delays the dead letter":         {func(in *timed) { in.refused("n1", 0, 30*s); in.fault("fsync-slow", 29*s, 35*s) }, 36 * s, ""},
-		"no fault lets an owner go on retrying":      {func(in *timed) { in.refused("n1", 0, 35*s); in.fault("loss", 0, 50*s) }, 36 * s, late},
-		"a stepped clock delays nothing":             {func(in *timed) { in.refused("n1", 0, 30*s); in.fault("clocks", 29*s, 35*s) }, 36 * s, late},
-		"neither does another emitter's destination": {func(in *timed) { in.refused("n1", 0, 30*s); in.fault("dest-fail", 29*s, 35*s) }, 36 * s, late},
+		"the first attempt is late without a fault":  {func(in *timed) { in.rejected("n1", 6*s, 36*s) }, 37 * s, late},
+		"a slow disk delays the dead letter":         {func(in *timed) { in.rejected("n1", 0, 30*s); in.fault("fsync-slow", 29*s, 35*s) }, 36 * s, ""},
+		"no fault lets an owner go on retrying":      {func(in *timed) { in.rejected("n1", 0, 35*s); in.fault("loss", 0, 50*s) }, 36 * s, late},
+		"a stepped clock delays nothing":             {func(in *timed) { in.rejected("n1", 0, 30*s); in.fault("clocks", 29*s, 35*s) }, 36 * s, late},
+		"neither does another emitter's destination": {func(in *timed) { in.rejected("n1", 0, 30*s); in.fault("dest-fail", 29*s, 35*s) }, 36 * s, late},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {

@@ -31,7 +31,7 @@ const (
 	NotDone
 )
 
-// maxBody bounds what is read of an answer.
+// maxBody bounds what is read of a response.
 const maxBody = 64 << 20
 
 // Client talks to one node.
@@ -62,7 +62,7 @@ func NewDial(node, base string, timeout time.Duration, dial func(ctx context.Con
 	}}
 }
 
-// Answer is the result of a request.
+// Response is the result of a request.
 type Response struct {
 	Outcome Outcome
 	Status  int
@@ -72,7 +72,7 @@ type Response struct {
 	Err     error
 }
 
-// Do sends one request. Failures are reported in the Answer.
+// Do sends one request. Failures are reported in the Response.
 func (c *Client) Do(ctx context.Context, method, path string, query url.Values, contentType string, body []byte) Response {
 	header := http.Header{}
 	if contentType != "" {
@@ -100,13 +100,13 @@ func (c *Client) DoWith(ctx context.Context, method, path string, query url.Valu
 		return Response{Outcome: ofError(err), Err: err}
 	}
 	defer resp.Body.Close()
-	answer := Response{Status: resp.StatusCode, Header: resp.Header}
-	answer.Body, answer.Err = io.ReadAll(io.LimitReader(resp.Body, maxBody))
-	if answer.Err != nil {
-		return answer // the status said something, but the answer did not arrive whole: unknown
+	response := Response{Status: resp.StatusCode, Header: resp.Header}
+	response.Body, response.Err = io.ReadAll(io.LimitReader(resp.Body, maxBody))
+	if response.Err != nil {
+		return response // the status said something, but the response did not arrive whole: unknown
 	}
-	answer.Outcome, answer.Problem = ofStatus(resp.StatusCode, answer.Body)
-	return answer
+	response.Outcome, response.Problem = ofStatus(resp.StatusCode, response.Body)
+	return response
 }
 
 // ofError classifies a transport error. Only a failure to connect is definitely not done.
@@ -118,7 +118,7 @@ func ofError(err error) Outcome {
 	return Unknown
 }
 
-// ofStatus places a whole answer. 504 is the product's "unknown outcome"; any other 5xx without a problem
+// ofStatus places a whole response. 504 is the product's "unknown outcome"; any other 5xx without a problem
 // type that says "certainly not" is unknown as well.
 func ofStatus(status int, body []byte) (Outcome, string) {
 	problem := ""
@@ -143,7 +143,7 @@ func ofStatus(status int, body []byte) (Outcome, string) {
 	return Unknown, problem
 }
 
-// Error describes an answer that is not Done.
+// Error describes a response that is not Done.
 func (a Response) Error() string {
 	if a.Err != nil {
 		return a.Err.Error()

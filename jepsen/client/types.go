@@ -14,7 +14,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// IngestAnswer is the body of a 200 to an ingest request with ?detail=1.
+// IngestResponse is the body of a 200 to an ingest request with ?detail=1.
 type IngestResponse struct {
 	Index      uint64        `json:"index"`
 	Accepted   int           `json:"accepted"`
@@ -39,7 +39,7 @@ type Member struct {
 	Applied   uint64 `json:"applied_index"`
 }
 
-// Cluster is the answer of GET /v1/cluster.
+// Cluster is the response of GET /v1/cluster.
 type Cluster struct {
 	ClusterID string   `json:"cluster_id"`
 	NodeID    string   `json:"node_id"`
@@ -57,7 +57,7 @@ type Cluster struct {
 	Members   []Member `json:"members"`
 }
 
-// Ledger is the answer of GET /v1/channels/{channel}/ledger.
+// Ledger is the response of GET /v1/channels/{channel}/ledger.
 type Ledger struct {
 	Channel    string      `json:"channel"`
 	Applied    uint64      `json:"applied_index"`
@@ -142,7 +142,7 @@ func (c *Client) AllDeadLetters(ctx context.Context, query url.Values) (all []De
 	}
 }
 
-// Ready reports whether the node answers /readyz with 200.
+// Ready reports whether the node responds to /readyz with 200.
 func (c *Client) Ready(ctx context.Context) bool {
 	return c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil).Outcome == Done
 }
@@ -166,7 +166,7 @@ func (c *Client) ReadOffset(ctx context.Context, channel, source, partition stri
 	return &o, a
 }
 
-// Tail reads committed events from a position on; wait lets the node hold the answer until there is one.
+// Tail reads committed events from a position on; wait lets the node hold the response until there is one.
 func (c *Client) Tail(ctx context.Context, channel, from string, limit int, wait time.Duration) (Page, Response) {
 	q := url.Values{"from": {from}, "limit": {strconv.Itoa(limit)}}
 	if wait > 0 {

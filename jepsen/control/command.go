@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// commandTimeout bounds each system tool that is run; all of them answer within milliseconds when they work.
+// commandTimeout bounds each system tool that is run; all of them finish within milliseconds when they work.
 const commandTimeout = 30 * time.Second
 
 // tool runs one system tool to its end and returns its standard output. The error carries what it printed.

@@ -249,7 +249,7 @@ func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 	return started, errors.Join(errs...)
 }
 
-// silent confirms from outside that the node answers nothing: within a second no answer came, not even an
+// silent confirms from outside that the node does not respond: within a second no response came, not even an
 // unready one.
 func (n *Container) silent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)

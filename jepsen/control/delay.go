@@ -33,7 +33,7 @@ const (
 )
 
 // Delay holds every TCP packet that reaches a host for a while: the kernel hands packet ids to user space
-// (NFQUEUE), which answers "accept" later. With jitter, packets overtake each other. netem would be the usual
+// (NFQUEUE), which says "accept" later. With jitter, packets overtake each other. netem would be the usual
 // tool; it is often not there.
 type Delay struct {
 	network *Network

@@ -2,7 +2,7 @@
 // network namespace and two loop-mounted file systems, for data and dead letters.
 //
 // All resources carry the run's name and are removed in reverse order. Processes end with the harness. Open
-// refuses to run while leftovers exist; `jepsen clean` removes them. The package contacts no address outside
+// will not run while leftovers exist; `jepsen clean` removes them. The package contacts no address outside
 // its namespaces. Alternatively, [Compose] drives the containers of a running project.
 //
 // Package nemesis decides which faults to inject.

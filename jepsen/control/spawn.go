@@ -110,7 +110,7 @@ func InNamespace(namespace string, f func() error) error {
 	return <-result
 }
 
-// Dialer dials from inside a namespace. With 127.0.0.1 that is the node's own loopback, where it answers
+// Dialer dials from inside a namespace. With 127.0.0.1 that is the node's own loopback, where it responds
 // operators.
 func Dialer(namespace string) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (conn net.Conn, err error) {

@@ -168,7 +168,7 @@ func (v *Volume) Unmount(ctx context.Context) error {
 }
 
 // Shutdown cuts the power of the file system: every later call on it gives EIO. It is confirmed by such a call.
-// A volume that is not mounted is refused: below its mount point lies a file system that is not ours.
+// A volume that is not mounted is rejected: below its mount point lies a file system that is not ours.
 func (v *Volume) Shutdown(flag uint32) error {
 	if !v.mounted {
 		return fmt.Errorf("shut down %s: not mounted", v.Mount)

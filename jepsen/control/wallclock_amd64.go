@@ -101,14 +101,14 @@ func replaceClock(pid int, offset time.Duration) (place int64, err error) {
 	if _, err := mem.ReadAt(image, base); err != nil {
 		return 0, fmt.Errorf("read the vDSO: %w", err)
 	}
-	value, room, err := clockSymbol(image)
+	value, space, err := clockSymbol(image)
 	if err != nil {
 		return 0, err
 	}
 	at := base + int64(value)
 	place = (at + int64(len(clockCode)) + 7) &^ 7
-	if place+8 > at+int64(room) {
-		return 0, fmt.Errorf("clock_gettime of this kernel's vDSO has %d bytes, too few for another one", room)
+	if place+8 > at+int64(space) {
+		return 0, fmt.Errorf("clock_gettime of this kernel's vDSO has %d bytes, too few for another one", space)
 	}
 	code := bytes.Clone(clockCode)
 	binary.LittleEndian.PutUint32(code[operandAt:], uint32(place-at-operandAt-4))

@@ -23,7 +23,7 @@ import (
 	"penstock/jepsen/client"
 )
 
-// Mode says how the destination answers from now on.
+// Mode says how the destination responds from now on.
 type Mode string
 
 // The modes, and the failures that they cause.
@@ -32,12 +32,12 @@ const (
 	Reject    Mode = "503"        // transient
 	Permanent Mode = "400"        // permanent: dead letter at once
 	Reset     Mode = "reset"      // connection cut before anything was kept
-	Ambiguous Mode = "200-reset"  // kept, then the connection is cut before the answer
-	Hang      Mode = "hang"       // no answer within the time-out, nothing kept
-	Slow      Mode = "slow"       // kept and answered after a second
+	Ambiguous Mode = "200-reset"  // kept, then the connection is cut before the response
+	Hang      Mode = "hang"       // no response within the time-out, nothing kept
+	Slow      Mode = "slow"       // kept, with a response after a second
 	Throttle  Mode = "429"        // transient, with Retry-After: 1
 	Flaky     Mode = "flaky"      // every third attempt gets a 500
-	Lossy     Mode = "flaky-keep" // every third attempt is kept, but answered by a cut connection
+	Lossy     Mode = "flaky-keep" // every third attempt is kept, but the connection is cut
 	Picky     Mode = "picky"      // transient for events whose ids begin with "doomed", all others are kept
 )
 
@@ -53,12 +53,12 @@ type Attempt struct {
 	WebhookID string   `json:"webhook_id,omitempty"`
 	Events    []string `json:"events"` // source + " " + id, in the order received
 	Sums      []string `json:"sums,omitempty"`
-	Kept      bool     `json:"kept"` // the destination took it; the answer may still have been lost
+	Kept      bool     `json:"kept"` // the destination took it; the response may still have been lost
 	Status    int      `json:"status"`
 	Body      string   `json:"body,omitempty"` // hash of the body
 
 	// Only the simulator's destinations record the rest.
-	Until      int64         `json:"until,omitempty"` // unix ns of the answer
+	Until      int64         `json:"until,omitempty"` // unix ns of the response
 	RetryAfter time.Duration `json:"retry_after,omitempty"`
 	Job        string        `json:"job,omitempty"` // as a sink is told
 	// Failed has the status of each event that a sink has not kept, although it kept the attempt.
@@ -76,7 +76,7 @@ func (a Attempt) KeptEvents() []string {
 	return slices.DeleteFunc(slices.Clone(a.Events), func(event string) bool { return a.Failed[event] != 0 })
 }
 
-// StatusOf returns the answer for one event of the attempt, and 0 if there was none.
+// StatusOf returns the response for one event of the attempt, and 0 if there was none.
 func (a Attempt) StatusOf(event string) int { return cmp.Or(a.Failed[event], a.Status) }
 
 // Server receives at /d/EMITTER and is steered at /control?mode=M.
@@ -107,7 +107,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.modes[r.URL.Query().Get("emitter")] = Mode(r.URL.Query().Get("mode"))
 		s.mu.Unlock()
 		fmt.Fprintln(w, "ok")
-	case r.URL.Path == "/failures": // how many attempts of an emitter were not answered with 200 so far
+	case r.URL.Path == "/failures": // how many attempts of an emitter did not get 200 so far
 		s.mu.Lock()
 		fmt.Fprintln(w, s.fails[r.URL.Query().Get("emitter")])
 		s.mu.Unlock()

@@ -29,8 +29,8 @@ type Store struct {
 	offsets  map[string]history.Offset
 	requests int
 
-	// LoseEvery acknowledges every n-th request without storing it; UnknownEvery stores and answers 504;
-	// DropEvery answers 503 no-leader; ForgetIDs accepts duplicates. 0 is off.
+	// LoseEvery acknowledges every n-th request without storing it; UnknownEvery stores and returns 504;
+	// DropEvery returns 503 no-leader; ForgetIDs accepts duplicates. 0 is off.
 	LoseEvery, UnknownEvery, DropEvery int
 	ForgetIDs                          bool
 }
@@ -70,7 +70,7 @@ func (s *Store) ingest(w http.ResponseWriter, r *http.Request) {
 		problem(w, 503, "no-leader")
 		return
 	}
-	answer := s.commit(r.PathValue("channel"), events, every(s.LoseEvery, s.requests))
+	response := s.commit(r.PathValue("channel"), events, every(s.LoseEvery, s.requests))
 	if q := r.URL.Query(); q.Get("offset") != "" {
 		position, record, _ := strings.Cut(q.Get("offset"), ":")
 		p, _ := strconv.ParseUint(position, 10, 64)
@@ -81,12 +81,12 @@ func (s *Store) ingest(w http.ResponseWriter, r *http.Request) {
 		problem(w, 504, "unknown-outcome")
 		return
 	}
-	_ = json.NewEncoder(w).Encode(answer)
+	_ = json.NewEncoder(w).Encode(response)
 }
 
 func (s *Store) commit(channel string, events []map[string]json.RawMessage, lose bool) client.IngestResponse {
 	s.index++
-	answer := client.IngestResponse{Index: s.index}
+	response := client.IngestResponse{Index: s.index}
 	for i, e := range events {
 		var id, source string
 		_ = json.Unmarshal(e["id"], &id)
@@ -95,18 +95,18 @@ func (s *Store) commit(channel string, events []map[string]json.RawMessage, lose
 		ack := history.Ack{ID: id, Source: source}
 		if first, ok := s.ids[key]; ok && !s.ForgetIDs {
 			ack.DuplicateOf = first
-			answer.Duplicates++
+			response.Duplicates++
 		} else {
 			ack.Position = fmt.Sprintf("%d.%d", s.index, i)
 			s.ids[key] = ack.Position
-			answer.Accepted++
+			response.Accepted++
 			if !lose {
 				s.events[channel] = append(s.events[channel], stored{raw: e, position: ack.Position, index: s.index})
 			}
 		}
-		answer.Events = append(answer.Events, ack)
+		response.Events = append(response.Events, ack)
 	}
-	return answer
+	return response
 }
 
 func (s *Store) tail(w http.ResponseWriter, r *http.Request) {

@@ -26,7 +26,7 @@ type Type string
 // The record types, as in Jepsen.
 const (
 	Invoke Type = "invoke"
-	OK     Type = "ok"   // certainly done, and the whole answer was parsed
+	OK     Type = "ok"   // certainly done, and the whole response was parsed
 	Fail   Type = "fail" // certainly not done
 	Info   Type = "info" // outcome unknown
 )
@@ -123,7 +123,7 @@ const (
 	Note      = "note"
 	Skipped   = "skipped"   // it began, and there was nothing it could do
 	Started   = "started"   // a node's process was started
-	Woke      = "woke"      // a paused holder of a bucket was continued
+	Woke      = "woke"      // a paused active node of a bucket was continued
 	Exited    = "exited"    // a node's process ended
 	Violation = "violation" // the product reacted in a way it must not, e.g. ran on after a failed fsync
 )

@@ -12,20 +12,20 @@ type Trait struct {
 	Trouble Trouble `json:"trouble,omitempty"`
 }
 
-// Trouble is how destinations treat one event until they are mended. It is empty for a healthy event.
+// Trouble is how destinations treat one event until they are fixed. It is empty for a healthy event.
 type Trouble string
 
 // The troubles.
 const (
 	Rejected   Trouble = "rejected"    // 400
 	Failing    Trouble = "failing"     // 500
-	Hanging    Trouble = "hanging"     // no answer
+	Hanging    Trouble = "hanging"     // no response
 	Limited    Trouble = "limited"     // 429 with Retry-After, twice
-	NoResponse Trouble = "no-response" // kept, but the first answer is lost
+	NoResponse Trouble = "no-response" // kept, but the first response is lost
 	Unwritable Trouble = "unwritable"  // 422, which the emitter takes for poison
 )
 
-// Act is one request of an operator, with all its repeats. It may have had its effect at any time from From to To.
+// Action is one request of an operator, with all its retries. It may have had its effect at any time from From to To.
 type Action struct {
 	Kind    ActionKind `json:"kind"`
 	From    int64      `json:"from"`
@@ -34,7 +34,8 @@ type Action struct {
 	Emitter string     `json:"emitter,omitempty"`
 	// Receiver gets the events of a replay or a job. It may be Emitter.
 	Receiver string `json:"receiver,omitempty"`
-	// Reason is unique. It is set only if the answer said that the act has changed something, so the audit trail must have it.
+	// Reason is unique. It is set only if the response said that the action has changed something, so the audit trail must
+	// have it.
 	Reason string `json:"reason,omitempty"`
 
 	Events int  `json:"events,omitempty"` // the most that a discard drops
@@ -47,10 +48,10 @@ type Action struct {
 	Job     *Job     `json:"job,omitempty"` // as it was at the end of the run; nil if its start was not confirmed
 }
 
-// ActKind is the kind of an Act.
+// ActionKind is the kind of an Action.
 type ActionKind string
 
-// The kinds of acts.
+// The kinds of actions.
 const (
 	Spec         ActionKind = "spec"
 	Pause        ActionKind = "pause"

@@ -23,7 +23,7 @@ func clockFaults() []Fault {
 const (
 	clocksBound = 100 * time.Second
 	outageFor   = 30 * time.Second
-	dateSlack   = 3 * time.Second // a Date has whole seconds, and an answer takes its time
+	dateSlack   = 3 * time.Second // a Date has whole seconds, and a response takes its time
 )
 
 // clockStep is one way to change the clocks. The ways come in turn, whatever the seed, so that a run of a few

@@ -11,7 +11,7 @@ func destinationFaults() []Fault {
 	return []Fault{{
 		Name: "dest-reject", Long: true,
 		What:      "the destination of the emitter that gives up returns 400 to everything: each of its deliveries becomes a dead letter",
-		Confirmed: "the destination counted attempts it rejected", begin: refuseAll,
+		Confirmed: "the destination counted attempts it rejected", begin: rejectAll,
 	}, {
 		Name: "dest-fail", Long: true,
 		What:      "the destination of one webhook emitter fails in one of nine ways: 503, 400, 429, reset, kept but reset, hang, slow, flaky",
@@ -23,7 +23,7 @@ func destinationFaults() []Fault {
 // may have them.
 var modes = []string{"503", "429", "reset", "200-reset", "hang", "slow", "flaky", "flaky-keep"}
 
-func refuseAll(ctx context.Context, a *Action) error { return failWith(ctx, a, "strict", "400") }
+func rejectAll(ctx context.Context, a *Action) error { return failWith(ctx, a, "strict", "400") }
 
 func failDestination(ctx context.Context, a *Action) error {
 	emitter := a.Emitters[a.Rand.IntN(len(a.Emitters))]
@@ -44,7 +44,7 @@ func failDestination(ctx context.Context, a *Action) error {
 }
 
 func failWith(ctx context.Context, a *Action, emitter, mode string) error {
-	if !a.seize(emitter) { // the end of either act would end both
+	if !a.seize(emitter) { // the end of either action would end both
 		a.log(history.Skipped, "the destination of %s fails already", emitter)
 		return nil
 	}

@@ -51,7 +51,7 @@ type Env struct {
 
 	mu      sync.Mutex
 	claimed map[string]bool
-	failed  map[string]bool // emitters whose destinations fail by some act
+	failed  map[string]bool // emitters whose destinations fail by some action
 	// member is held by the one fault that changes the membership: of three nodes no majority is left when
 	// two are changed at once.
 	member sync.Mutex
@@ -84,7 +84,7 @@ func (e *Env) claim(r *rand.Rand, n int, want string) []*control.Node {
 	return free[:n]
 }
 
-// seize reserves the destination of one emitter for one act; failing reports whether some act has it.
+// seize reserves the destination of one emitter for one action; failing reports whether some action has it.
 func (e *Env) seize(emitter string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -125,7 +125,7 @@ func (e *Env) release(nodes []*control.Node) {
 	}
 }
 
-// Act is one activation of one kind.
+// Action is one activation of one kind.
 type Action struct {
 	*Env
 	ID     int
@@ -151,7 +151,7 @@ func (a *Action) log(phase, format string, args ...any) {
 
 func (a *Action) confirm(format string, args ...any) { a.log(history.Confirmed, format, args...) }
 
-// allow lets a node's process end by itself with these exit codes until the act is over and, where it did
+// allow lets a node's process end by itself with these exit codes until the action is over and, where it did
 // damage, healed.
 func (a *Action) allow(n *control.Node, codes ...int) {
 	a.withdraw = append(a.withdraw, n.Allow(codes...))
@@ -217,7 +217,7 @@ func Groups() map[string][]string {
 	return groups
 }
 
-// Expand turns a list of kinds and groups into kinds, without repeats.
+// Expand turns a list of kinds and groups into kinds, without duplicates.
 func Expand(names []string) ([]string, error) {
 	var kinds []string
 	for _, name := range names {

@@ -20,7 +20,7 @@ func loseDisk(ctx context.Context, a *Action) error {
 	return nil
 }
 
-// replace gives a node an empty disk, sees it refused under its old id, and lets it join under a new one.
+// replace gives a node an empty disk, sees it rejected under its old id, and lets it join under a new one.
 func replace(ctx context.Context, a *Action, n *control.Node) error {
 	if err := a.Cluster.LoseDisk(ctx, n); err != nil {
 		return err
@@ -43,7 +43,7 @@ func replace(ctx context.Context, a *Action, n *control.Node) error {
 	default:
 		a.log(history.Note, "%s was rejected with %v", n.ID, exit)
 	}
-	if err := a.Cluster.LoseDisk(ctx, n); err != nil { // what the refused start left is gone too
+	if err := a.Cluster.LoseDisk(ctx, n); err != nil { // what the rejected start left is gone too
 		return err
 	}
 	old, err := a.Cluster.Rename(n)

@@ -176,7 +176,7 @@ func one(ctx context.Context, env *Env, step Step, id int) {
 		a.log(history.Error, "undo: %v", err)
 	}
 	a.log(history.End, "")
-	if fault.Damage { // a start may find the damage, and end of it, after the act
+	if fault.Damage { // a start may find the damage, and end of it, after the action
 		_ = healthy(ctx, env)
 	}
 }

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	idleAfter   = 750 * time.Millisecond // longer than the linger of every emitter
-	idleBound   = 3 * time.Second
-	syncHang    = 2 * time.Second // outlasts the power cut; short, because strace holds the killed node until then
-	answerBound = time.Second     // a correct leader never answers, so every run waits this long
+	idleAfter     = 750 * time.Millisecond // longer than the linger of every emitter
+	idleBound     = 3 * time.Second
+	syncHang      = 2 * time.Second // outlasts the power cut; short, because strace holds the killed node until then
+	responseBound = time.Second     // a correct leader never responds, so every run waits this long
 )
 
 // powerUnsynced loses an acknowledged event if the leader counts its own copy before its fsync (I1). The event
@@ -71,7 +71,7 @@ func awaitIdleLog(ctx context.Context, a *Action) {
 	a.log(history.Note, "the log is still busy after %v", idleBound)
 }
 
-// writeUnsynced makes the leader's fsyncs hang before they begin, and sends it one event. The checkers judge the answer.
+// writeUnsynced makes the leader's fsyncs hang before they begin, and sends it one event. The checkers judge the response.
 func writeUnsynced(ctx context.Context, a *Action, leader *control.Node) error {
 	if _, err := a.trace(leader, fmt.Sprintf("delay_enter=%d", syncHang.Microseconds())); err != nil {
 		return err
@@ -81,7 +81,7 @@ func writeUnsynced(ctx context.Context, a *Action, leader *control.Node) error {
 			return fmt.Errorf("attach strace to %s: %w", leader.Host, err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerBound)
+	ctx, cancel := context.WithTimeout(ctx, responseBound)
 	defer cancel()
 	a.log(history.Note, "acknowledged while the fsyncs of %s hang: %v", leader.Host, a.Write(ctx, leader.Host) == nil)
 	return nil

@@ -79,7 +79,7 @@ func (l *Log) addObject(o Object, apply func(index, term uint64, data []byte) er
 	return nil
 }
 
-// Holder is one epoch of a log in a bucket. Since is the time of its first fence.
+// ActiveNode is one epoch of a log in a bucket. Since is the time of its first fence.
 type ActiveNode struct {
 	Owner
 	First uint64 // the index of its first entry

@@ -84,7 +84,7 @@ type Offset struct {
 type Log struct {
 	Node    string  `json:"node"`
 	Entries []Entry `json:"entries"`
-	// Holders is set for a log in a bucket.
+	// ActiveNodes is set for a log in a bucket.
 	ActiveNodes []ActiveNode `json:"active_nodes,omitempty"`
 	// Problem is why the log could not be read to its end; empty when it could.
 	Problem string `json:"problem,omitempty"`

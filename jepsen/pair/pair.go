@@ -17,7 +17,7 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// ExitFenced is the exit code of a holder that finds a successor.
+// ExitFenced is the exit code of an active node that finds a successor.
 const ExitFenced = 16
 
 // NameVariable holds a node's name. Webhooks send it, because both nodes have the same address.

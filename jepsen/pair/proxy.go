@@ -26,10 +26,10 @@ type Mode int32
 // The modes.
 const (
 	Healthy     Mode = iota
-	Away             // each request gets 503, a reset, or no answer
+	Away             // each request gets 503, a reset, or no response
 	SlowPuts         // PUTs overtake each other, and some outlast the node's timeout
-	FailingPuts      // PUTs get 409 or 503, lose their answer, or arrive after their sender has given up
-	NoHead           // the head cannot be read, so only a failed condition can stop a former holder
+	FailingPuts      // PUTs get 409 or 503, lose their response, or arrive after their sender has given up
+	NoHead           // the head cannot be read, so only a failed condition can stop a former active node
 )
 
 // latest is the longest delay of an abandoned PUT. It is enough for a takeover and a collection.
@@ -68,7 +68,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	switch mode, put := Mode(p.mode.Load()), r.Method == http.MethodPut; {
 	case mode == Away, mode == NoHead && !put && strings.HasSuffix(r.URL.Path, "/head"):
-		p.refuse(w, r)
+		p.reject(w, r)
 		return
 	case mode == FailingPuts && put && rand.IntN(2) == 0:
 		p.fail(w, r, body)
@@ -77,13 +77,13 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 		p.Disturbed.Add(1)
 		time.Sleep(time.Duration(rand.ExpFloat64() * float64(400*time.Millisecond)))
 	}
-	answer := p.forward(r, body)
-	maps.Copy(w.Header(), answer.Header())
-	w.WriteHeader(answer.Code)
-	_, _ = answer.Body.WriteTo(w)
+	response := p.forward(r, body)
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	_, _ = response.Body.WriteTo(w)
 }
 
-func (p *Proxy) refuse(w http.ResponseWriter, r *http.Request) {
+func (p *Proxy) reject(w http.ResponseWriter, r *http.Request) {
 	p.Disturbed.Add(1)
 	switch rand.IntN(5) {
 	case 0:
@@ -117,23 +117,23 @@ func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, body []byte) {
 	}
 }
 
-// forward waits for the store's answer even if the node has gone, so that no stored object goes unrecorded.
+// forward waits for the store's response even if the node has gone, so that no stored object goes unrecorded.
 func (p *Proxy) forward(r *http.Request, body []byte) *httptest.ResponseRecorder {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	r, answer := r.Clone(ctx), httptest.NewRecorder()
+	r, response := r.Clone(ctx), httptest.NewRecorder()
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	p.store.ServeHTTP(answer, r)
+	p.store.ServeHTTP(response, r)
 	switch inLog := strings.Contains(r.URL.Path, "/log/"); {
-	case inLog && r.Method == http.MethodPut && answer.Code == http.StatusOK:
+	case inLog && r.Method == http.MethodPut && response.Code == http.StatusOK:
 		p.objects.Append(oracle.Object{Node: p.node, Stored: time.Now().UnixNano(), Data: body})
-	case inLog && r.Method == http.MethodDelete && answer.Code == http.StatusNoContent:
+	case inLog && r.Method == http.MethodDelete && response.Code == http.StatusNoContent:
 		p.Collected.Add(1)
-	case p.ignoreConditions && answer.Code == http.StatusPreconditionFailed && Mode(p.mode.Load()) == NoHead:
-		answer = httptest.NewRecorder()
-		answer.Header().Set("ETag", `"ignored"`)
+	case p.ignoreConditions && response.Code == http.StatusPreconditionFailed && Mode(p.mode.Load()) == NoHead:
+		response = httptest.NewRecorder()
+		response.Header().Set("ETag", `"ignored"`)
 	}
-	return answer
+	return response
 }
 
 func (p *Proxy) close() {

@@ -16,10 +16,10 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// boundTakeOver runs from the holder's failure to the standby's first acknowledgement.
+// boundTakeOver runs from the active node's failure to the standby's first acknowledgement.
 const boundTakeOver = 10 * time.Second
 
-// bucketFaults act one at a time, on a holder with a standby. Each returns nil if it is confirmed.
+// bucketFaults act one at a time, on an active node with a standby. Each returns nil if it is confirmed.
 var bucketFaults = map[string]func(*bucketFault, context.Context) error{
 	"kill":        (*bucketFault).kill,
 	"pause":       (*bucketFault).pause,
@@ -37,7 +37,7 @@ type bucketFault struct {
 	run             *run
 	id              int
 	kind            string
-	holder, standby *pair.Node
+	active, standby *pair.Node
 	successor       *client.Client // of the standby
 }
 
@@ -46,9 +46,9 @@ func (r *run) playBucket(ctx context.Context) error {
 	began, kinds := time.Now(), r.o.Kinds
 	order := rand.New(rand.NewPCG(r.o.Seed, 0)).Perm(len(kinds))
 	// A few dead letters must survive all the faults.
-	refusing := r.setDestination(ctx, "strict", "400")
+	rejecting := r.setDestination(ctx, "strict", "400")
 	pause(ctx, 500*time.Millisecond)
-	if err := errors.Join(refusing, r.setDestination(ctx, "strict", "ok")); err != nil || len(kinds) == 0 {
+	if err := errors.Join(rejecting, r.setDestination(ctx, "strict", "ok")); err != nil || len(kinds) == 0 {
 		return err
 	}
 	for i := 0; ; i++ {
@@ -67,7 +67,7 @@ func (r *run) playBucket(ctx context.Context) error {
 }
 
 func (f *bucketFault) log(phase, detail string) {
-	f.run.fault(history.Fault{Phase: phase, ID: f.id, Kind: f.kind, Targets: []string{f.holder.Name}, Detail: detail, Wall: time.Now().UnixNano()})
+	f.run.fault(history.Fault{Phase: phase, ID: f.id, Kind: f.kind, Targets: []string{f.active.Name}, Detail: detail, Wall: time.Now().UnixNano()})
 }
 
 func (f *bucketFault) within(ctx context.Context, name string, bound time.Duration, try func(context.Context) error) bool {
@@ -84,7 +84,7 @@ func (f *bucketFault) findRoles(ctx context.Context) error {
 	for i, c := range r.clients {
 		a := c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)
 		if bytes.Contains(a.Body, []byte("the active node is")) && r.clients[1-i].Ready(ctx) && r.env.Acked.Load() > before {
-			f.holder = r.pair.Nodes[1-i]
+			f.active = r.pair.Nodes[1-i]
 			f.standby = r.pair.Nodes[i]
 			f.successor = c
 			return nil
@@ -95,25 +95,25 @@ func (f *bucketFault) findRoles(ctx context.Context) error {
 
 func (f *bucketFault) awaitTakeOver(ctx context.Context) {
 	f.within(ctx, fmt.Sprintf("takeover after %s %d", f.kind, f.id), boundTakeOver, func(ctx context.Context) error {
-		return workload.Probe(ctx, f.run.env, f.successor, f.run.channels()[0]) // the writers may be waiting for the holder
+		return workload.Probe(ctx, f.run.env, f.successor, f.run.channels()[0]) // the writers may be waiting for the active node
 	})
 }
 
 func (f *bucketFault) awaitFenced(ctx context.Context) {
 	f.within(ctx, "former active node exits", boundLeader, func(context.Context) error {
-		if exit, _ := f.holder.LastExit(); exit.Code != pair.ExitFenced {
-			return fmt.Errorf("%s has not exited with code %d", f.holder.Name, pair.ExitFenced)
+		if exit, _ := f.active.LastExit(); exit.Code != pair.ExitFenced {
+			return fmt.Errorf("%s has not exited with code %d", f.active.Name, pair.ExitFenced)
 		}
 		return nil
 	})
 }
 
-// interrupt signals the holder while its PUTs fail, so that it leaves gaps and late PUTs behind.
+// interrupt signals the active node while its PUTs fail, so that it leaves gaps and late PUTs behind.
 func (f *bucketFault) interrupt(ctx context.Context, signal syscall.Signal) error {
-	f.holder.Proxy.Set(pair.FailingPuts)
-	defer f.holder.Proxy.Set(pair.Healthy)
+	f.active.Proxy.Set(pair.FailingPuts)
+	defer f.active.Proxy.Set(pair.Healthy)
 	pause(ctx, 500*time.Millisecond)
-	if err := f.holder.Signal(signal); err != nil {
+	if err := f.active.Signal(signal); err != nil {
 		return err
 	}
 	f.awaitTakeOver(ctx)
@@ -123,12 +123,12 @@ func (f *bucketFault) interrupt(ctx context.Context, signal syscall.Signal) erro
 func (f *bucketFault) kill(ctx context.Context) error { return f.interrupt(ctx, syscall.SIGKILL) }
 
 func (f *bucketFault) restart(ctx context.Context) error {
-	err := f.holder.Signal(syscall.SIGTERM)
+	err := f.active.Signal(syscall.SIGTERM)
 	f.awaitTakeOver(ctx)
 	return err
 }
 
-// pause wakes the holder only after its successor has deleted log objects, which frees their names.
+// pause wakes the active node only after its successor has deleted log objects, which frees their names.
 func (f *bucketFault) pause(ctx context.Context) error {
 	before := f.standby.Proxy.Collected.Load()
 	if err := f.interrupt(ctx, syscall.SIGSTOP); err != nil {
@@ -143,28 +143,28 @@ func (f *bucketFault) pause(ctx context.Context) error {
 		}
 		return nil
 	})
-	f.holder.Proxy.Set(pair.NoHead)
+	f.active.Proxy.Set(pair.NoHead)
 	f.log(history.Woke, fmt.Sprintf("%d log objects were deleted meanwhile", deleted-before))
-	err := f.holder.Signal(syscall.SIGCONT)
+	err := f.active.Signal(syscall.SIGCONT)
 	blind, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	_, _ = f.holder.Wait(blind)
-	f.holder.Proxy.Set(pair.Healthy)
+	_, _ = f.active.Wait(blind)
+	f.active.Proxy.Set(pair.Healthy)
 	f.awaitFenced(ctx)
 	return err
 }
 
-// cut keeps the holder running beside its successor, with clients and with deliveries to retry.
+// cut keeps the active node running beside its successor, with clients and with deliveries to retry.
 func (f *bucketFault) cut(ctx context.Context) error {
-	refusing := f.run.setDestination(ctx, "hook", "503")
+	rejecting := f.run.setDestination(ctx, "hook", "503")
 	pause(ctx, 500*time.Millisecond)
-	f.holder.Proxy.Set(pair.Away)
+	f.active.Proxy.Set(pair.Away)
 	f.awaitTakeOver(ctx)
 	accepting := f.run.setDestination(ctx, "hook", "ok")
 	pause(ctx, 2*time.Second)
-	f.holder.Proxy.Set(pair.Healthy)
+	f.active.Proxy.Set(pair.Healthy)
 	f.awaitFenced(ctx)
-	return errors.Join(refusing, accepting)
+	return errors.Join(rejecting, accepting)
 }
 
 // away lasts up to a minute the first time, and always longer than a standby's patience.
@@ -177,13 +177,13 @@ func (f *bucketFault) away(ctx context.Context) error {
 }
 
 func (f *bucketFault) disturb(ctx context.Context, mode pair.Mode, hold time.Duration) error {
-	before := f.holder.Proxy.Disturbed.Load()
+	before := f.active.Proxy.Disturbed.Load()
 	for _, n := range f.run.pair.Nodes {
 		n.Proxy.Set(mode)
 		defer n.Proxy.Set(pair.Healthy)
 	}
 	pause(ctx, hold)
-	if f.holder.Proxy.Disturbed.Load() == before {
+	if f.active.Proxy.Disturbed.Load() == before {
 		return errors.New("no request met the fault")
 	}
 	return nil

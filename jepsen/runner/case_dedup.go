@@ -32,13 +32,13 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 			if err != nil {
 				return err
 			}
-			repeat, err := r.write(bounded, "b10", 0, 1000)
+			duplicate, err := r.write(bounded, "b10", 0, 1000)
 			if err != nil {
 				return fmt.Errorf("%s: %w", when, err)
 			}
 			for id, position := range first {
-				if repeat[id] != position {
-					return fmt.Errorf("%s: %s was first at %s, the response says %s", when, id, position, repeat[id])
+				if duplicate[id] != position {
+					return fmt.Errorf("%s: %s was first at %s, the response says %s", when, id, position, duplicate[id])
 				}
 			}
 			l, err := r.anyLedger(bounded, workload.Offsets)

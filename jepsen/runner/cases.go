@@ -54,11 +54,11 @@ func (r *run) write(ctx context.Context, prefix string, from, n int) (map[string
 		if a.Outcome != client.Done {
 			return errors.New(c.Node + ": " + a.Error())
 		}
-		var answer client.IngestResponse
-		if err := json.Unmarshal(a.Body, &answer); err != nil {
+		var response client.IngestResponse
+		if err := json.Unmarshal(a.Body, &response); err != nil {
 			return err
 		}
-		for _, e := range answer.Events {
+		for _, e := range response.Events {
 			ids[e.ID] = e.Position
 			if e.DuplicateOf != "" {
 				ids[e.ID] = e.DuplicateOf

@@ -124,7 +124,7 @@ func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 	return "", err
 }
 
-// stands reports whether a refusal says that the change is there: of an earlier try, whose answer did not
+// stands reports whether a rejection says that the change is there: of an earlier try, whose response did not
 // arrive.
 func stands(method string, a client.Response) bool {
 	if a.Status != http.StatusConflict {

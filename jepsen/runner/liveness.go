@@ -27,7 +27,7 @@ func (r *run) liveness(ctx context.Context) {
 			return nil
 		})
 	})
-	writes := len(r.channels()) > 0 && r.o.Writers > 0 // else nobody asks for an answer, and the run is INVALID, not the cluster at fault
+	writes := len(r.channels()) > 0 && r.o.Writers > 0 // else nobody asks for a response, and the run is INVALID, not the cluster at fault
 	if writes {
 		before := r.clock.Now()
 		r.within(ctx, "next ack", boundAck, func(ctx context.Context) error {
@@ -114,7 +114,7 @@ func membersAre(have []client.Member, ids []string) error {
 	return fmt.Errorf("members are %v, want %v", list, ids)
 }
 
-// settled: a writer that tried one request at every node until long after the heal, and never had an answer,
+// settled: a writer that tried one request at every node until long after the heal, and never had a response,
 // is a node's or a channel's failure to come back.
 func (r *run) settled(unsettled []string) {
 	l := check.Liveness{Name: "writers settled", OK: len(unsettled) == 0, Bound: int64(r.scaled(settleBound))}
@@ -257,7 +257,7 @@ func (r *run) readBooks(ctx context.Context, target uint64) {
 		for _, channel := range r.channels() {
 			l, err := r.ledgerAt(ctx, c, channel, target)
 			if err != nil {
-				continue // a node that does not answer is named by the liveness checks
+				continue // a node that does not respond is named by the liveness checks
 			}
 			if r.final.Ledgers[c.Node] == nil {
 				r.final.Ledgers[c.Node] = map[string]client.Ledger{}

@@ -76,7 +76,7 @@ func (r *run) settle(ctx context.Context) error {
 	return nil
 }
 
-// unused checks that every endpoint answers and has none of the run's channels. Such a channel belongs to the user
+// unused checks that every endpoint responds and has none of the run's channels. Such a channel belongs to the user
 // or to an earlier run, and its events would distort the checks.
 func (r *run) unused(ctx context.Context) error {
 	for _, c := range r.clients {

@@ -181,8 +181,8 @@ func (r *run) startClients(clients *crew, stop, last context.Context) error {
 		launch(run, workload.Apply(forming, r.admin, workload.QueueSpecs(r.o.Keep)))
 	}
 	if r.o.Window > 0 {
-		repeats, err := workload.NewResender(r.env, r.o.Window)
-		launch(func() error { return repeats.Run(stop) }, err)
+		resender, err := workload.NewResender(r.env, r.o.Window)
+		launch(func() error { return resender.Run(stop) }, err)
 		letters, err := workload.NewLetterWatch(r.env, r.admin)
 		launch(func() error { return letters.Run(stop) }, err)
 	}

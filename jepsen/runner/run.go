@@ -36,7 +36,7 @@ type run struct {
 	compose    *control.Compose // nil unless that is a Compose project
 	pair       *pair.Pair       // nil unless the log is in a bucket
 	clients    []*client.Client
-	admin      []*client.Client // the same nodes, for operator routes, which answer on loopback only
+	admin      []*client.Client // the same nodes, for operator routes, which respond on loopback only
 	dest       []*control.Process
 	bases      map[string]string // emitter -> base URL of its destination
 	env        *workload.Env

@@ -125,14 +125,14 @@ func TestOptionsNameEverythingThatIsWrong(t *testing.T) {
 }
 
 func TestRetryRecognizesAnAppliedMembershipChange(t *testing.T) {
-	refused := func(detail string) client.Response {
+	rejected := func(detail string) client.Response {
 		return client.Response{Outcome: client.NotDone, Status: http.StatusConflict, Body: []byte(`{"detail":"rejected: ` + detail + `"}`)}
 	}
-	require.True(t, stands(http.MethodPost, refused("n2r2 is a voter already")))
-	require.True(t, stands(http.MethodPost, refused("n4 is a member already")))
-	require.True(t, stands(http.MethodDelete, refused("n2 is not a member")))
-	require.False(t, stands(http.MethodPost, refused("n9 is not a member")), "it cannot be promoted")
-	require.False(t, stands(http.MethodPost, refused("n4 has not caught up")))
+	require.True(t, stands(http.MethodPost, rejected("n2r2 is a voter already")))
+	require.True(t, stands(http.MethodPost, rejected("n4 is a member already")))
+	require.True(t, stands(http.MethodDelete, rejected("n2 is not a member")))
+	require.False(t, stands(http.MethodPost, rejected("n9 is not a member")), "it cannot be promoted")
+	require.False(t, stands(http.MethodPost, rejected("n4 has not caught up")))
 }
 
 func TestARunWhoseHistoryWasCutShortProvesNothing(t *testing.T) {
@@ -175,8 +175,8 @@ func TestATimeTooShortForTheKindsIsRefusedBeforeTheRun(t *testing.T) {
 	for seed := range uint64(20) {
 		o := Defaults()
 		o.Nemesis, o.Seed, o.Binary = []string{"all"}, seed, os.Args[0]
-		refused := o
-		require.ErrorContains(t, refused.complete(), "time 1m0s is too short")
+		rejected := o
+		require.ErrorContains(t, rejected.complete(), "time 1m0s is too short")
 
 		o.Time = o.EnoughTime()
 		require.NoError(t, o.complete())

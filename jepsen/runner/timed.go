@@ -13,7 +13,7 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// minWindow leaves room for what its end may be off by.
+// minWindow leaves space for what its end may be off by.
 const minWindow = 10 * time.Second
 
 // OwnClocks reports whether the nodes of such a run need wall clocks of their own.

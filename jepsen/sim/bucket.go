@@ -29,7 +29,7 @@ func newStore() *store {
 	return &store{objects: map[string][]byte{}, away: map[*host]int{}, flaky: map[*host]int{}}
 }
 
-func troubleBucket(a *act, faults *map[*host]int) {
+func troubleBucket(a *action, faults *map[*host]int) {
 	add := func(n int) {
 		a.bucket.mu.Lock()
 		defer a.bucket.mu.Unlock()

@@ -49,7 +49,7 @@ func (p plan) specs() map[string]string {
 	return specs
 }
 
-// startClients starts the writers and readers. They begin no request after stop, and repeat none after last.
+// startClients starts the writers and readers. They begin no request after stop, and retry none after last.
 func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) {
 	for _, c := range r.plan.Channels {
 		r.startWriters(running, stop, last, c)
@@ -66,8 +66,8 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 		running.Go(func() { must(reader.Run(stop)) })
 	}
 	if r.plan.Timed {
-		repeats, watch := made(workload.NewResender(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
-		running.Go(func() { must(repeats.Run(stop)) })
+		resender, watch := made(workload.NewResender(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
+		running.Go(func() { must(resender.Run(stop)) })
 		running.Go(func() { must(watch.Run(stop)) })
 	}
 	if r.plan.Queues {
@@ -118,7 +118,7 @@ func (r *run) forge(ctx context.Context, c channel) {
 	}
 }
 
-// flood sends poison to a channel with many emitters. It may fill only its share of the dead letters.
+// flood sends poison to a channel with many emitters. It may fill only its quota of the dead letters.
 func (r *run) flood(ctx context.Context) {
 	for n, events := 0, 64; loop.Sleep(ctx, 500*time.Millisecond); n++ {
 		var batch []string
@@ -128,8 +128,8 @@ func (r *run) flood(ctx context.Context) {
 		body := []byte("[" + strings.Join(batch, ",") + "]")
 		a := r.anyClient().Do(ctx, http.MethodPost, "/v1/channels/"+floodChannel+"/events", nil, "application/cloudevents-batch+json", body)
 		if a.Status == http.StatusTooManyRequests {
-			r.reach(floodRefused)
-			events = max(events/2, 1) // to take the last room too
+			r.reach(floodRejected)
+			events = max(events/2, 1) // to fill the last free bytes too
 		}
 	}
 }

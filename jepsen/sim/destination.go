@@ -36,7 +36,7 @@ func withDestination(p plan) []string {
 	return p.emitters(func(_ channel, e emitter) bool { return e.Kind != "file" })
 }
 
-// reaction is a destination's answer to an event or an attempt.
+// reaction is a destination's response to an event or an attempt.
 type reaction struct {
 	kept              bool
 	status            int // 0 cuts the connection
@@ -53,7 +53,7 @@ type destinations struct {
 	mu       sync.Mutex
 	attempts []destination.Attempt
 	outages  map[string][]*reaction // by emitter; the newest counts
-	mended   bool                   // troubles have ended
+	fixed    bool                   // troubles have ended
 	tries    map[string]int         // by emitter and event
 	marks    map[string]mark        // by sink
 }
@@ -69,8 +69,8 @@ func (d *destinations) locked(f func()) {
 }
 
 // outage makes one destination treat all events in one of these ways.
-func outage(ways ...reaction) func(*act) {
-	return func(a *act) {
+func outage(ways ...reaction) func(*action) {
+	return func(a *action) {
 		d, way := a.destinations, pick(a.dice, ways...)
 		d.locked(func() { d.outages[a.Target] = append(d.outages[a.Target], &way) })
 		a.confirm("%+v", way)
@@ -100,7 +100,7 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 		return *outages[len(outages)-1]
 	}
 	switch try := d.tries[a.Emitter+" "+name]; {
-	case d.mended:
+	case d.fixed:
 	case p.Trouble == history.Rejected:
 		return reaction{status: http.StatusBadRequest}
 	case p.Trouble == history.Failing:
@@ -117,9 +117,9 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 	return accepted
 }
 
-// record appends the attempt. The caller holds mu, and then calls answer without it. answer returns false if the
+// record appends the attempt. The caller holds mu, and then calls respond without it. respond returns false if the
 // sender has left before.
-func (d *destinations) record(a destination.Attempt, r reaction) (answer func(context.Context) bool) {
+func (d *destinations) record(a destination.Attempt, r reaction) (respond func(context.Context) bool) {
 	a.At = time.Now().UnixNano()
 	a.Kept = r.kept
 	a.RetryAfter = r.retryAfter
@@ -138,7 +138,7 @@ func (d *destinations) record(a destination.Attempt, r reaction) (answer func(co
 	}
 }
 
-// ServeHTTP answers a webhook as its first event with a trouble demands.
+// ServeHTTP responds to a webhook as its first event with a trouble demands.
 func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
@@ -164,9 +164,9 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			worst = r
 		}
 	}
-	answer := d.record(a, worst)
+	respond := d.record(a, worst)
 	d.mu.Unlock()
-	if !answer(req.Context()) || worst.status == 0 {
+	if !respond(req.Context()) || worst.status == 0 {
 		panic(http.ErrAbortHandler)
 	}
 	if worst.retryAfter > 0 {

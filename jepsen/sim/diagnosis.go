@@ -10,7 +10,7 @@ import (
 )
 
 // retryEmitter must break no promise: it only ends waits that Penstock chose itself.
-func retryEmitter(a *act) {
+func retryEmitter(a *action) {
 	c, _ := a.channel()
 	var result apitype.Retried
 	if a.post(a.ctx, "/v1/emitters/"+c.Name+"/"+a.Target+"/retry", apitype.ReasonRequest{Reason: a.reason()}, &result) == nil {
@@ -19,7 +19,7 @@ func retryEmitter(a *act) {
 }
 
 // discardGroup gives up one group of dead letters, as far as it was counted.
-func discardGroup(a *act) {
+func discardGroup(a *action) {
 	c, _ := a.channel()
 	var all apitype.Groups
 	err := a.anyClient().GetJSON(a.ctx, "/v1/dlq/groups", url.Values{"channel": {c.Name}, "emitter": {a.Target}, "state": {pick(a.dice, "dead", "poison")}}, &all)
@@ -43,8 +43,8 @@ func discardGroup(a *act) {
 	}
 }
 
-// diagnose asks one node what is wrong. If the emitter's ledger stays the same meanwhile, the answers must agree with it.
-func diagnose(a *act) {
+// diagnose asks one node what is wrong. If the emitter's ledger stays the same meanwhile, the responses must agree with it.
+func diagnose(a *action) {
 	c, _ := a.channel()
 	var (
 		before, after apitype.Ledger

@@ -113,8 +113,8 @@ func (s spot) flip(disk *memfs.FS, bits byte) (done bool) {
 	return true
 }
 
-// mend undoes flip in a segment, which the log may have renamed meanwhile.
-func (s spot) mend(disk *memfs.FS, bits byte) {
+// fix undoes flip in a segment, which the log may have renamed meanwhile.
+func (s spot) fix(disk *memfs.FS, bits byte) {
 	for _, s.path = range append([]string{s.path}, filesBelow(disk, filepath.Dir(s.path))...) {
 		if s.flip(disk, bits) {
 			return

@@ -28,6 +28,6 @@ func TestMendingSparesASegmentWhoseTagOnlyBeginsAlike(t *testing.T) {
 	f := made(disk.OpenFile("/other.seg", os.O_RDWR|os.O_CREATE, 0o600))
 	made(f.WriteAt(healthy, 0))
 	require.NoError(t, f.Close())
-	spot{path: "/gone.seg", at: 504, content: damaged}.mend(disk, 1)
+	spot{path: "/gone.seg", at: 504, content: damaged}.fix(disk, 1)
 	require.Equal(t, healthy, made(vfs.ReadFile(disk, "/other.seg")))
 }

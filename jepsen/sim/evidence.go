@@ -113,7 +113,7 @@ func (r *run) evidence() check.Input {
 	if r.plan.Offsets {
 		in.Emitters = append(in.Emitters, check.EmitterInfo{Channel: workload.Offsets, Name: "offsets-hook", Kind: "webhook"})
 	}
-	for _, a := range r.acts {
+	for _, a := range r.actions {
 		in.Actions = append(in.Actions, *a)
 	}
 	time.Sleep(latestRequest) // for attempts and uploads on their way

@@ -11,7 +11,7 @@ import (
 
 // machineFaults may overlap each other and all other steps.
 var machineFaults = []kind{
-	{name: "kill", targets: anyNodes, do: func(a *act) { crash(a, func(h *host) { h.kill("killed") }) }},
+	{name: "kill", targets: anyNodes, do: func(a *action) { crash(a, func(h *host) { h.kill("killed") }) }},
 	{name: "power", targets: anyNodes, do: cutPower},
 	{name: "restart", targets: oneNode, do: restart},
 	{name: "partition", targets: peers, do: partition},
@@ -21,8 +21,8 @@ var machineFaults = []kind{
 	{name: "fsync-slow", targets: oneNode, do: slowDisk},
 	{name: "fsync-fail", targets: oneNode, do: failDisk},
 	{name: "disk-full", targets: oneNode, do: fillDisk},
-	{name: "bucket-away", targets: onBucket, do: func(a *act) { troubleBucket(a, &a.bucket.away) }},
-	{name: "bucket-flaky", targets: onBucket, do: func(a *act) { troubleBucket(a, &a.bucket.flaky) }},
+	{name: "bucket-away", targets: onBucket, do: func(a *action) { troubleBucket(a, &a.bucket.away) }},
+	{name: "bucket-flaky", targets: onBucket, do: func(a *action) { troubleBucket(a, &a.bucket.flaky) }},
 }
 
 // clockFault needs the channel whose windows end during the run.
@@ -39,7 +39,7 @@ func oneNode(p plan) []string {
 func anyNodes(p plan) []string { return append(oneNode(p), "all", "all") }
 func peers(p plan) []string    { return only(p.Nodes > 1 && !p.Bucket, oneNode(p)) }
 
-// onBucket favours the holder alone, because only then can the standby take over and fence it.
+// onBucket favours the active node alone, because only then can the standby take over and fence it.
 func onBucket(p plan) []string {
 	return only(p.Bucket, append(anyNodes(p), "leader", "leader", "leader"))
 }
@@ -52,7 +52,7 @@ func only(suits bool, targets []string) []string {
 }
 
 // crash ends the target nodes at one instant. In two of three cases it waits for a dangerous moment of the first.
-func crash(a *act, end func(*host)) {
+func crash(a *action, end func(*host)) {
 	var releases []func()
 	done := make(chan struct{})
 	now := func() {
@@ -91,13 +91,13 @@ func sprung(h *host, t *trap, done <-chan struct{}) bool {
 	return true
 }
 
-func cutPower(a *act) {
+func cutPower(a *action) {
 	seed, keep := a.Uint64(), pick(a.dice, 0, 0, 0.5, 0.9)
 	crash(a, func(h *host) { h.cutPower(seed, keep) })
 }
 
 // restart is SIGTERM. Other faults may keep the drain from finishing.
-func restart(a *act) {
+func restart(a *action) {
 	h := a.hosts[0]
 	p := h.running()
 	if p == nil {
@@ -114,13 +114,13 @@ func restart(a *act) {
 	a.lasting(release)
 }
 
-func (a *act) others(h *host) []*host {
+func (a *action) others(h *host) []*host {
 	return slices.DeleteFunc(slices.Clone(a.run.hosts), func(other *host) bool { return other == h })
 }
 
 // partition cuts the target off, alone or with a companion. Sometimes one node stays connected to both sides.
 // Clients and destinations reach all nodes.
-func partition(a *act) {
+func partition(a *action) {
 	near, far := a.hosts, a.others(a.hosts[0])
 	a.Shuffle(len(far), func(i, j int) { far[i], far[j] = far[j], far[i] })
 	if len(far) > 2 && a.oneIn(2) {
@@ -139,7 +139,7 @@ func partition(a *act) {
 	a.lasting(heals...)
 }
 
-func partitionOneWay(a *act) {
+func partitionOneWay(a *action) {
 	var heals []func()
 	deaf := a.oneIn(2)
 	for _, other := range a.others(a.hosts[0]) {
@@ -153,7 +153,7 @@ func partitionOneWay(a *act) {
 	a.lasting(heals...)
 }
 
-func delay(a *act) {
+func delay(a *action) {
 	var ends []func()
 	h, most := a.hosts[0], pick[time.Duration](a.dice, 20, 100, 300, 1000)*time.Millisecond
 	for _, other := range a.others(h) {
@@ -164,7 +164,7 @@ func delay(a *act) {
 }
 
 // reset breaks the target's connections to peers and clients, again and again.
-func reset(a *act) {
+func reset(a *action) {
 	h := a.hosts[0]
 	others := []netip.Addr{clientIP}
 	broken := 0
@@ -179,14 +179,14 @@ func reset(a *act) {
 	}
 }
 
-func slowDisk(a *act) {
+func slowDisk(a *action) {
 	h, most := a.hosts[0], pick[time.Duration](a.dice, 50, 300, 2000)*time.Millisecond
 	h.slow.Add(int64(most))
 	a.confirm("up to %v", most)
 	a.lasting(func() { h.slow.Add(-int64(most)) })
 }
 
-func failDisk(a *act) {
+func failDisk(a *action) {
 	h := a.hosts[0]
 	defer h.allow(datadir.ExitDisk)()
 	h.failing.Add(1)
@@ -196,7 +196,7 @@ func failDisk(a *act) {
 }
 
 // fillDisk lets another program take the free space.
-func fillDisk(a *act) {
+func fillDisk(a *action) {
 	h, left := a.hosts[0], pick[int64](a.dice, 0, 100<<10, 1500<<10)
 	defer h.allow(datadir.ExitDisk)()
 	var taken int64
@@ -218,7 +218,7 @@ func fillDisk(a *act) {
 }
 
 // stepClocks sets wall clocks wrong, and right again.
-func stepClocks(a *act) {
+func stepClocks(a *action) {
 	by := pick(a.dice, 20*time.Second, 10*time.Minute, 5*time.Hour) * pick[time.Duration](a.dice, 1, -1)
 	add := func(d time.Duration) {
 		for _, h := range a.hosts {

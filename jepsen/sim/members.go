@@ -42,7 +42,7 @@ func restorable(p plan) []string {
 }
 
 // damageDisk allows an exit for lack of another copy until the end, because the node may find the damage much later.
-func damageDisk(a *act) {
+func damageDisk(a *action) {
 	h := a.hosts[0]
 	h.allow(datadir.ExitDamage)
 	if a.plan.Bucket {
@@ -68,9 +68,9 @@ func damageDisk(a *act) {
 	a.until("the cluster heals", a.healthy)
 }
 
-// damageOnlyCopy flips a bit in the log of a cluster of one, and later flips it back. Meanwhile the node may refuse to
+// damageOnlyCopy flips a bit in the log of a cluster of one, and later flips it back. Meanwhile the node may fail to
 // run, but it may not drop the entry and go on.
-func damageOnlyCopy(a *act) {
+func damageOnlyCopy(a *action) {
 	h, bit := a.hosts[0], byte(1<<a.IntN(8))
 	defer h.allow(datadir.ExitDamage)()
 	var s spot
@@ -86,20 +86,20 @@ func damageOnlyCopy(a *act) {
 	h.hold(func() {
 		h.kill("killed")
 		if found {
-			s.mend(h.disk, bit)
+			s.fix(h.disk, bit)
 		}
 	})()
 }
 
 // loseDisks replaces one machine after the other.
-func loseDisks(a *act) {
+func loseDisks(a *action) {
 	for _, h := range a.hosts {
 		loseDisk(a, h)
 	}
 }
 
-// loseDisk first starts the node under its old id, which the others must refuse.
-func loseDisk(a *act, h *host) {
+// loseDisk first starts the node under its old id, which the others must reject.
+func loseDisk(a *action, h *host) {
 	if !a.until("the cluster is healthy before", a.healthy) {
 		return
 	}
@@ -119,7 +119,7 @@ func loseDisk(a *act, h *host) {
 	_ = a.join(h) && a.remove(old) && a.until("the cluster heals", a.healthy)
 }
 
-func removeMember(a *act) {
+func removeMember(a *action) {
 	h := a.hosts[0]
 	defer h.allow(datadir.ExitRemoved)()
 	if a.until("the cluster is healthy before", a.healthy) && a.remove(h.nodeID()) {
@@ -130,7 +130,7 @@ func removeMember(a *act) {
 	}
 }
 
-func demoteMember(a *act) {
+func demoteMember(a *action) {
 	h := a.hosts[0]
 	demoted := a.until("the cluster is healthy before", a.healthy) && a.changeMember(h.nodeID(), "nonvoter", func(ctx context.Context, _ string) error {
 		return a.post(ctx, "/v1/cluster/members/"+h.nodeID()+"/demote", apitype.DemoteRequest{Force: true, Reason: a.reason()}, nil)
@@ -142,21 +142,21 @@ func demoteMember(a *act) {
 	}
 }
 
-func (a *act) join(h *host) bool {
+func (a *action) join(h *host) bool {
 	return a.changeMember(h.nodeID(), "voter", func(ctx context.Context, now string) error {
 		next := map[string]string{"": "nonvoter", "nonvoter": "voter"}[now]
 		return a.post(ctx, "/v1/cluster/members", apitype.MemberRequest{ID: h.nodeID(), Suffrage: next}, nil)
 	})
 }
 
-func (a *act) remove(id string) bool {
+func (a *action) remove(id string) bool {
 	return a.changeMember(id, "", func(ctx context.Context, _ string) error {
 		return errorOf(a.anyClient().Do(ctx, http.MethodDelete, "/v1/cluster/members/"+id, url.Values{"force": {"1"}, "reason": {a.reason()}}, "", nil))
 	})
 }
 
 // changeMember calls change until a leader that holds its lease gives the node the wanted suffrage. "" is no member.
-func (a *act) changeMember(id, want string, change func(ctx context.Context, now string) error) bool {
+func (a *action) changeMember(id, want string, change func(ctx context.Context, now string) error) bool {
 	return a.until(fmt.Sprintf("%s becomes %q", id, want), func(ctx context.Context) error {
 		status, err := a.leaderStatus(ctx)
 		if err != nil {
@@ -176,13 +176,13 @@ func (a *act) changeMember(id, want string, change func(ctx context.Context, now
 	})
 }
 
-func transfer(a *act) {
+func transfer(a *action) {
 	if a.post(a.ctx, "/v1/cluster/transfer", apitype.TransferRequest{To: a.hosts[0].nodeID()}, nil) == nil {
 		a.confirm("it leads")
 	}
 }
 
-func snapshot(a *act) {
+func snapshot(a *action) {
 	if a.clientOf(a.hosts[0]).Do(a.ctx, http.MethodPost, "/v1/cluster/snapshot", nil, "", nil).Outcome == client.Done {
 		a.confirm("taken")
 	}
@@ -190,7 +190,7 @@ func snapshot(a *act) {
 
 // restore loses all disks right after a backup, and builds a new cluster from it. The writers wait meanwhile, because
 // a restore loses the events behind its backup by design. Deliveries go on.
-func restore(a *act) {
+func restore(a *action) {
 	if a.restored.Swap(true) || !a.until("the cluster is healthy before", a.healthy) {
 		return
 	}

@@ -18,8 +18,8 @@ import (
 	"penstock/jepsen/history"
 )
 
-// operatorActs change specs and send events again, whatever faults act meanwhile.
-var operatorActs = []kind{
+// operatorActions change specs and send events again, whatever faults act meanwhile.
+var operatorActions = []kind{
 	{name: "select", targets: anyEmitter, do: reselect},
 	{name: "resize", targets: anyEmitter, do: resize},
 	{name: "replace-emitter", targets: anyEmitter, do: replaceEmitter},
@@ -47,7 +47,7 @@ type operator struct {
 	mu        sync.Mutex
 	specs     map[string]channel            // as last applied
 	contracts map[string]*check.EmitterInfo // by emitter
-	acts      []*history.Action
+	actions   []*history.Action
 	busy      map[string]bool
 }
 
@@ -68,7 +68,7 @@ func (s selection) from(t int64) check.Selection {
 	return check.Selection{From: t, Until: math.MaxInt64, Types: s.Types, Tenants: s.Tenants, None: s.Draining}
 }
 
-// begin returns false if an act with this name is running. An operator would not start a second one.
+// begin returns false if an action with this name is running. An operator would not start a second one.
 func (o *operator) begin(name string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -84,7 +84,7 @@ func (o *operator) end(name string) {
 }
 
 // channel returns the present spec of the target's channel, and the target's place in it.
-func (a *act) channel() (channel, int) {
+func (a *action) channel() (channel, int) {
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
 	c := a.specs[a.contracts[a.Target].Channel]
@@ -92,17 +92,17 @@ func (a *act) channel() (channel, int) {
 	return c, slices.IndexFunc(c.Emitters, func(e emitter) bool { return e.Name == a.Target })
 }
 
-// record starts an act with an unknown outcome. Only this step changes it, and the checkers read it after all steps.
-func (a *act) record(kind history.ActionKind) *history.Action {
+// record starts an action with an unknown outcome. Only this step changes it, and the checkers read it after all steps.
+func (a *action) record(kind history.ActionKind) *history.Action {
 	c, _ := a.channel()
 	record := &history.Action{Kind: kind, From: a.clock.Now(), To: math.MaxInt64, Channel: c.Name, Emitter: a.Target}
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
-	a.acts = append(a.acts, record)
+	a.actions = append(a.actions, record)
 	return record
 }
 
-func (a *act) reason() string { return fmt.Sprint("step ", a.id) }
+func (a *action) reason() string { return fmt.Sprint("step ", a.id) }
 
 // errUnknown marks a request that may still take effect.
 var errUnknown = errors.New("unknown outcome")
@@ -117,23 +117,23 @@ func errorOf(a client.Response) error {
 	return errors.New(a.Error())
 }
 
-// post sends one request to any node. answer may be nil.
-func (r *run) post(ctx context.Context, path string, request, answer any) error {
+// post sends one request to any node. response may be nil.
+func (r *run) post(ctx context.Context, path string, request, response any) error {
 	body, err := json.Marshal(request)
 	must(err)
 	a := r.anyClient().Do(ctx, http.MethodPost, path, nil, "application/json", body)
-	if a.Outcome != client.Done || answer == nil {
+	if a.Outcome != client.Done || response == nil {
 		return errorOf(a)
 	}
-	return json.Unmarshal(a.Body, answer)
+	return json.Unmarshal(a.Body, response)
 }
 
-func reselect(a *act) {
+func reselect(a *action) {
 	a.changeSpec(func(c *channel, i int) { c.Emitters[i].selection = drawSelection(a.dice) })
 }
 
 // resize changes the size of batches and the concurrency. The batches that exist must keep their members.
-func resize(a *act) {
+func resize(a *action) {
 	a.changeSpec(func(c *channel, i int) {
 		e, drawn := &c.Emitters[i], c.drawEmitter(a.dice, "")
 		e.Batch, e.Concurrency = drawn.Batch, drawn.Concurrency
@@ -141,7 +141,7 @@ func resize(a *act) {
 }
 
 // replaceEmitter drains an emitter, and adds its successor in the same change.
-func replaceEmitter(a *act) {
+func replaceEmitter(a *action) {
 	a.changeSpec(func(c *channel, i int) {
 		c.Emitters[i].Draining = true
 		c.Emitters = append(c.Emitters, c.drawEmitter(a.dice, fmt.Sprint(a.Target, "-then", a.id)))
@@ -149,7 +149,7 @@ func replaceEmitter(a *act) {
 }
 
 // changeSpec uses If-Match, so that a request which timed out cannot undo a later change.
-func (a *act) changeSpec(change func(c *channel, target int)) {
+func (a *action) changeSpec(change func(c *channel, target int)) {
 	c, _ := a.channel()
 	if !a.begin("spec " + c.Name) {
 		return
@@ -163,15 +163,15 @@ func (a *act) changeSpec(change func(c *channel, target int)) {
 	record, applied := a.record(history.Spec), apitype.Applied{}
 	if !a.until("the spec is applied", func(ctx context.Context) error {
 		node, path := a.anyClient(), "/v1/channels/"+c.Name
-		answer := node.Do(ctx, http.MethodGet, path, nil, "", nil)
-		if answer.Outcome == client.Done {
-			header := http.Header{"If-Match": {answer.Header.Get("ETag")}, "Content-Type": {"application/json"}}
-			answer = node.DoWith(ctx, http.MethodPut, path, url.Values{"reason": {a.reason()}}, header, c.spec(a.plan))
+		response := node.Do(ctx, http.MethodGet, path, nil, "", nil)
+		if response.Outcome == client.Done {
+			header := http.Header{"If-Match": {response.Header.Get("ETag")}, "Content-Type": {"application/json"}}
+			response = node.DoWith(ctx, http.MethodPut, path, url.Values{"reason": {a.reason()}}, header, c.spec(a.plan))
 		}
-		if answer.Outcome != client.Done {
-			return errorOf(answer)
+		if response.Outcome != client.Done {
+			return errorOf(response)
 		}
-		return json.Unmarshal(answer.Body, &applied)
+		return json.Unmarshal(response.Body, &applied)
 	}) {
 		return
 	}
@@ -183,8 +183,8 @@ func (a *act) changeSpec(change func(c *channel, target int)) {
 	a.confirm("%+v", c.Emitters[i].selection)
 }
 
-// noteSpec tells the checkers the new selection of the act's emitter, and the contract of an emitter that it has added.
-func (a *act) noteSpec(c channel, change history.Action) {
+// noteSpec tells the checkers the new selection of the action's emitter, and the contract of an emitter that it has added.
+func (a *action) noteSpec(c channel, change history.Action) {
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
 	a.specs[c.Name] = c
@@ -205,7 +205,7 @@ func (a *act) noteSpec(c channel, change history.Action) {
 }
 
 // pause does not touch an emitter again after an unknown outcome, because that request may still take effect.
-func pause(a *act) {
+func pause(a *action) {
 	c, _ := a.channel()
 	if !a.begin("pause " + a.Target) {
 		return
@@ -234,7 +234,7 @@ func pause(a *act) {
 	}
 }
 
-func (a *act) isRemoved(ctx context.Context, channel string) bool {
+func (a *action) isRemoved(ctx context.Context, channel string) bool {
 	var l apitype.Ledger
 	err := a.anyClient().GetJSON(ctx, "/v1/channels/"+channel+"/ledger", nil, &l)
 	return err == nil && slices.ContainsFunc(l.Emitters, func(row apitype.LedgerRow) bool { return row.Emitter == a.Target && row.Removed })

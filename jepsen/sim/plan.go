@@ -14,7 +14,7 @@ import (
 type plan struct {
 	Seed   uint64
 	Nodes  int
-	Bucket bool          // a holder and a standby, instead of a cluster
+	Bucket bool          // an active node and a standby, instead of a cluster
 	Time   time.Duration // for which the writers write
 
 	Fsync time.Duration // the longest fsync of a healthy disk
@@ -30,7 +30,7 @@ type plan struct {
 	Steps    []step
 }
 
-// step is one fault, or one act of an operator.
+// step is one fault, or one action of an operator.
 type step struct {
 	At, For time.Duration
 	Kind    string
@@ -86,12 +86,12 @@ func drawPlan(seed uint64) plan {
 		p.Time = 3 * time.Minute
 	}
 	if p.Tight {
-		p.Offsets, p.Timed, p.Flood = false, false, false // their checks expect room
+		p.Offsets, p.Timed, p.Flood = false, false, false // their checks expect free space
 	}
 	for i := range pick(d, 1, 1, 2, 2, 3) {
 		p.Channels = append(p.Channels, drawChannel(d, string(rune('a'+i)), calm))
 	}
-	if p.Flood { // the other channels must stay within the dead letters that the share rule leaves them
+	if p.Flood { // the other channels must stay within the dead letters that the quota rule leaves them
 		p.Time = min(p.Time, 90*time.Second)
 		for i := range p.Channels {
 			p.Channels[i].Rate, p.Channels[i].TroubleOneIn = min(p.Channels[i].Rate, 4), 20
@@ -105,7 +105,7 @@ func drawPlan(seed uint64) plan {
 
 // drawKinds returns the kinds of steps that a plan uses. A kind may be there twice, to be drawn more often.
 func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
-	families := [][]kind{destinationFaults, operatorActs}
+	families := [][]kind{destinationFaults, operatorActions}
 	if !calm {
 		families = append(families, machineFaults, memberFaults)
 	}

@@ -37,7 +37,7 @@ func (p *process) startPlugin(life context.Context, exit context.CancelCauseFunc
 func (s *standIn) GetState() connectivity.State { return connectivity.Ready }
 
 // Invoke fails once the plugin or its node has ended.
-func (s *standIn) Invoke(ctx context.Context, method string, request, answer any, _ ...grpc.CallOption) error {
+func (s *standIn) Invoke(ctx context.Context, method string, request, response any, _ ...grpc.CallOption) error {
 	if s.node.life.Err() != nil || strings.HasSuffix(method, "/Shutdown") {
 		s.exit(errors.New("it has exited"))
 	}
@@ -50,7 +50,7 @@ func (s *standIn) Invoke(ctx context.Context, method string, request, answer any
 	defer context.AfterFunc(s.node.life, cancel)()
 	result, err := s.call(ctx, method, request)
 	if err == nil && result != nil {
-		proto.Merge(answer.(proto.Message), result)
+		proto.Merge(response.(proto.Message), result)
 	}
 	return err
 }
@@ -88,7 +88,7 @@ func describe(in *plugin.Instance) (*plugin.Description, error) {
 
 var classes = map[int]plugin.Class{http.StatusBadRequest: plugin.ClassPermanent, http.StatusUnprocessableEntity: plugin.ClassPoison}
 
-// deliver answers event by event, as the protocol demands of a sink.
+// deliver responds event by event, as the protocol demands of a sink.
 func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Instance, b *plugin.SinkBatch) (*pluginv1.DeliverResponse, error) {
 	emitter, _, _ := strings.Cut(in.Name, ".from.")
 	a := destination.Attempt{Emitter: emitter, From: from.name, Batch: b.CompactionId, WebhookID: b.CompactionId, Job: b.Job, Failed: map[string]int{}}
@@ -115,9 +115,9 @@ func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Insta
 		}
 		response.Results = append(response.Results, result)
 	}
-	answer := d.record(a, whole)
+	respond := d.record(a, whole)
 	d.mu.Unlock()
-	if !answer(ctx) || whole.status == 0 {
+	if !respond(ctx) || whole.status == 0 {
 		return nil, errors.New("the connection to the destination broke")
 	}
 	return response, nil

@@ -17,7 +17,7 @@ import (
 const (
 	ownerChangedDuringJob = "an emitter changed its owner during a job"
 	scheduleDelivered     = "the schedule delivered a dead letter after an outage"
-	floodRefused          = "a channel had its quota of the dead letters"
+	floodRejected         = "a channel had its quota of the dead letters"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
 )
 
@@ -50,8 +50,8 @@ var exitStates = map[int]string{
 	datadir.ExitForeign: "a wiped node was rejected",
 }
 
-// answerStates maps "ACT of STATE: STATUS" in an operator's answer to its state.
-var answerStates = map[string]string{
+// responseStates maps "Action of STATE: STATUS" in an operator's response to its state.
+var responseStates = map[string]string{
 	"replay of poison: delivered":  "an operator replayed poison",
 	"replay of parked: failed":     "an operator replayed a parked event in vain",
 	"discard of parked: discarded": "an operator discarded a parked event",
@@ -72,9 +72,9 @@ var evidentStates = map[string]func(check.Input) bool{
 }
 
 func rareStates() []string {
-	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRefused, installedWithCarried}
+	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRejected, installedWithCarried}
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
-	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(answerStates)), maps.Keys(evidentStates))
+	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
 	slices.Sort(all)
 	return all
 }
@@ -88,7 +88,7 @@ func statesIn(in check.Input) (reached []string) {
 	return reached
 }
 
-// committedUnknown looks for a duplicate in the answer to a write whose previous try had no known outcome.
+// committedUnknown looks for a duplicate in the response to a write whose previous try had no known outcome.
 func committedUnknown(in check.Input) bool {
 	unknown := map[string]bool{} // by client
 	for _, op := range in.Ops {

@@ -13,15 +13,15 @@ import (
 	"penstock/jepsen/history"
 )
 
-// letters lists the target's dead letters in one state. It returns none if the cluster does not answer.
-func (a *act) letters(state string) []client.DeadLetter {
+// letters lists the target's dead letters in one state. It returns none if the cluster does not respond.
+func (a *action) letters(state string) []client.DeadLetter {
 	c, _ := a.channel()
 	list, _ := a.anyClient().AllDeadLetters(a.ctx, url.Values{"channel": {c.Name}, "emitter": {a.Target}, "state": {state}})
 	return list
 }
 
 // someLetters returns the ids of up to 50 dead letters, and the number of their events.
-func (a *act) someLetters() (ids []string, events int, state string) {
+func (a *action) someLetters() (ids []string, events int, state string) {
 	states := []string{"dead", "poison", "parked", "retrying"}
 	a.Shuffle(len(states), func(i, j int) { states[i], states[j] = states[j], states[i] })
 	states = append(some(a.dice, 2, "parked", "poison"), states...) // the rarer ones
@@ -39,7 +39,7 @@ func (a *act) someLetters() (ids []string, events int, state string) {
 }
 
 // receiver is the target itself in three of four cases.
-func (a *act) receiver() (name, to string) {
+func (a *action) receiver() (name, to string) {
 	c, _ := a.channel()
 	if e := pick(a.dice, c.Emitters...); a.oneIn(2) && e.Kind != "file" && e.Name != a.Target {
 		return e.Name, e.Name
@@ -48,7 +48,7 @@ func (a *act) receiver() (name, to string) {
 }
 
 // settle notes the end of a request about dead letters.
-func (a *act) settle(record *history.Action, result apitype.ActionResult, err error, state string) {
+func (a *action) settle(record *history.Action, result apitype.ActionResult, err error, state string) {
 	if !errors.Is(err, errUnknown) && result.Counts["unknown"] == 0 {
 		record.To = a.clock.Now()
 	}
@@ -59,12 +59,12 @@ func (a *act) settle(record *history.Action, result apitype.ActionResult, err er
 		record.Reason = a.reason()
 	}
 	for status := range result.Counts {
-		a.reach(answerStates[fmt.Sprintf("%s of %s: %s", record.Kind, state, status)])
+		a.reach(responseStates[fmt.Sprintf("%s of %s: %s", record.Kind, state, status)])
 	}
 	a.confirm("%s: %v", state, result.Counts)
 }
 
-func replayByID(a *act) {
+func replayByID(a *action) {
 	ids, _, state := a.someLetters()
 	if ids == nil {
 		return
@@ -78,7 +78,7 @@ func replayByID(a *act) {
 	a.settle(record, result, err, state)
 }
 
-func discard(a *act) {
+func discard(a *action) {
 	ids, events, state := a.someLetters()
 	if ids == nil {
 		return
@@ -90,7 +90,7 @@ func discard(a *act) {
 	a.settle(record, result, err, state)
 }
 
-func replayLetters(a *act) {
+func replayLetters(a *action) {
 	record, request := a.record(history.LettersJob), apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: a.oneIn(2)}
 	record.Receiver, request.To = a.receiver()
 	record.Force = request.Force
@@ -102,14 +102,14 @@ func replayLetters(a *act) {
 	a.runJob(record, request)
 }
 
-func replayDelivered(a *act) {
+func replayDelivered(a *action) {
 	record := a.record(history.DeliveredJob)
 	record.Receiver = a.Target
 	a.runJob(record, apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, NewIDs: a.oneIn(2)})
 }
 
 // runJob starts a job, and may pause or cancel it. A slow rate lets other steps meet it.
-func (a *act) runJob(record *history.Action, request apitype.JobRequest) {
+func (a *action) runJob(record *history.Action, request apitype.JobRequest) {
 	c, _ := a.channel()
 	slow := fmt.Sprintf("%.0f/s", max(2*c.Rate, 1))
 	request.Channel = record.Channel
@@ -149,7 +149,7 @@ func (r *run) controlJob(ctx context.Context, id, verb string) error {
 	return r.post(ctx, "/v1/jobs/"+id+"/"+verb, apitype.ReasonRequest{Reason: verb}, nil)
 }
 
-// scheduleResumes demands that scheduled replays go on once the destinations are mended. Each emitter that has a dead
+// scheduleResumes demands that scheduled replays go on once the destinations are fixed. Each emitter that has a dead
 // letter without a failed replay must deliver something. Poison and parked events are not in that list.
 func (r *run) scheduleResumes() {
 	before := map[string]int{} // by emitter
@@ -169,7 +169,7 @@ func (r *run) scheduleResumes() {
 	})
 }
 
-// jobsEnded resumes the paused jobs, and gives each act the last state of its job.
+// jobsEnded resumes the paused jobs, and gives each action the last state of its job.
 func (r *run) jobsEnded(ctx context.Context) error {
 	var list struct{ Jobs []history.Job }
 	if err := r.anyClient().GetJSON(ctx, "/v1/jobs", nil, &list); err != nil {
@@ -182,7 +182,7 @@ func (r *run) jobsEnded(ctx context.Context) error {
 		if j.State == "running" {
 			return fmt.Errorf("a job is running: %+v", j)
 		}
-		for _, a := range r.acts {
+		for _, a := range r.actions {
 			if a.Job != nil && a.Job.ID == j.ID {
 				a.Job = &j
 			}

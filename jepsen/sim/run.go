@@ -26,7 +26,7 @@ import (
 // The times in which a cluster must be back after the last fault has ended.
 const (
 	healthyWithin = time.Minute
-	// resolvedWithin has room for the longest backoff, twice, because a parked event may hold back another.
+	// resolvedWithin has space for the longest backoff, twice, because a parked event may hold back another.
 	resolvedWithin = 15 * time.Minute
 )
 
@@ -121,18 +121,18 @@ func (r *run) play() check.Input {
 func (r *run) underLoad() {
 	var clients sync.WaitGroup
 	stop, endWork := context.WithCancel(context.Background())
-	last, endRepeats := context.WithCancel(context.Background())
-	defer endRepeats()
+	last, endRetries := context.WithCancel(context.Background())
+	defer endRetries()
 	r.startClients(&clients, stop, last)
 	r.takeSteps()
 	r.within("all healthy", healthyWithin, r.healthy)
 	endWork()
 	time.Sleep(6 * time.Second) // the last events must arrive in time too, although others still fail
-	r.destinations.locked(func() { r.destinations.mended = true })
+	r.destinations.locked(func() { r.destinations.fixed = true })
 	if r.plan.Flood {
 		r.within("flood deleted", healthyWithin, r.endFlood)
 	}
-	defer time.AfterFunc(r.bound(resolvedWithin), endRepeats).Stop()
+	defer time.AfterFunc(r.bound(resolvedWithin), endRetries).Stop()
 	clients.Wait()
 	r.within("writers settled", 0, func(context.Context) error {
 		if left := r.env.Unsettled(); len(left) > 0 {
@@ -185,7 +185,7 @@ func (r *run) bound(full time.Duration) time.Duration {
 	return full
 }
 
-// healthy fails unless every node is a ready voter without damage. On a bucket, the holder must be ready.
+// healthy fails unless every node is a ready voter without damage. On a bucket, the active node must be ready.
 func (r *run) healthy(ctx context.Context) error {
 	if r.plan.Bucket {
 		if len(r.serving(ctx)) == 0 {
@@ -206,7 +206,7 @@ func (r *run) healthy(ctx context.Context) error {
 	return nil
 }
 
-// serving returns the nodes that must answer reads: all of them, or on a bucket the holder.
+// serving returns the nodes that must serve reads: all of them, or on a bucket the active node.
 func (r *run) serving(ctx context.Context) []*client.Client {
 	return slices.DeleteFunc(slices.Clone(r.clients), func(c *client.Client) bool { return r.plan.Bucket && !c.Ready(ctx) })
 }
@@ -235,7 +235,7 @@ func (r *run) observe() {
 	}
 }
 
-// anyClient prefers the holder of a bucket, because the standby refuses everything.
+// anyClient prefers the active node of a bucket, because the standby rejects everything.
 func (r *run) anyClient() *client.Client {
 	if i := slices.IndexFunc(r.hosts, func(h *host) bool { return r.plan.Bucket && h.name == r.observer.Leader() }); i >= 0 {
 		return r.clients[i]

@@ -17,7 +17,7 @@ type kind struct {
 	// targets returns none if the kind does not suit the plan. A name may be there twice, to be drawn more often.
 	targets func(plan) []string
 	// do returns when the fault has ended.
-	do func(*act)
+	do func(*action)
 	// serial steps take turns, because Penstock promises to survive only one of them at a time (P2).
 	serial bool
 	// An alone step waits until all others have ended, and no other begins before its end.
@@ -27,7 +27,7 @@ type kind struct {
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault}, memberFaults, destinationFaults, operatorActs)
+	return slices.Concat(machineFaults, []kind{clockFault}, memberFaults, destinationFaults, operatorActions)
 }
 
 func kindOf(name string) kind {
@@ -39,8 +39,8 @@ func kindOf(name string) kind {
 	return all[i]
 }
 
-// act is a running step.
-type act struct {
+// action is a running step.
+type action struct {
 	*run
 	step
 	dice
@@ -84,7 +84,7 @@ func (r *run) takeSteps() {
 func (r *run) take(k kind, s step, id int) {
 	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Time+patience)
 	defer cancel()
-	a := &act{run: r, step: s, dice: newDice(s.Seed), ctx: ctx, id: id}
+	a := &action{run: r, step: s, dice: newDice(s.Seed), ctx: ctx, id: id}
 	a.hosts = a.resolve()
 	if !k.harmless {
 		a.log(history.Begin, "")
@@ -94,7 +94,7 @@ func (r *run) take(k kind, s step, id int) {
 }
 
 // resolve finds the nodes that the target means now. Without a leader or an owner, it takes any node.
-func (a *act) resolve() []*host {
+func (a *action) resolve() []*host {
 	name := a.Target
 	switch name {
 	case "all":
@@ -116,7 +116,7 @@ func (a *act) resolve() []*host {
 }
 
 // someOwner prefers the owner of the emitter on which the previous step has acted.
-func (a *act) someOwner() string {
+func (a *action) someOwner() string {
 	name := a.plan.Steps[max(a.id-2, 0)].Target
 	if a.plan.channelOf(name) == "" {
 		name = pick(a.dice, anyEmitter(a.plan)...)
@@ -126,7 +126,7 @@ func (a *act) someOwner() string {
 	return a.rowOf(ctx, name).Owner
 }
 
-// rowOf returns the zero value if the cluster does not answer.
+// rowOf returns the zero value if the cluster does not respond.
 func (r *run) rowOf(ctx context.Context, emitter string) client.LedgerRow {
 	l, _ := r.anyClient().Ledger(ctx, r.plan.channelOf(emitter))
 	if i := slices.IndexFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Emitter == emitter }); i >= 0 {
@@ -135,7 +135,7 @@ func (r *run) rowOf(ctx context.Context, emitter string) client.LedgerRow {
 	return client.LedgerRow{}
 }
 
-func (a *act) log(phase, detail string) {
+func (a *action) log(phase, detail string) {
 	targets := []string{a.Target}
 	if a.hosts != nil {
 		targets = nil
@@ -147,20 +147,20 @@ func (a *act) log(phase, detail string) {
 }
 
 // confirm records that the step has had its effect. Only confirmed steps count in the totals.
-func (a *act) confirm(format string, args ...any) {
+func (a *action) confirm(format string, args ...any) {
 	a.log(history.Confirmed, fmt.Sprintf(format, args...))
 }
 
 // lasting lets the step's time pass, and then calls each of the functions.
-func (a *act) lasting(ends ...func()) {
+func (a *action) lasting(ends ...func()) {
 	time.Sleep(a.For)
 	for _, end := range ends {
 		end()
 	}
 }
 
-// until repeats try until it succeeds. It reports a violation if the step's patience ends first.
-func (a *act) until(what string, try func(context.Context) error) bool {
+// until retries try until it succeeds. It reports a violation if the step's patience ends first.
+func (a *action) until(what string, try func(context.Context) error) bool {
 	err := poll(a.ctx, try)
 	if err != nil {
 		a.violation(a.Target, "%s: %s: %v", a.Kind, what, err)

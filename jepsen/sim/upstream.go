@@ -106,7 +106,7 @@ func (u *upstream) open(req *plugin.OpenSourceRequest) (*reader, error) {
 	return &reader{upstream: u, next: next, skipped: req.SkipGap}, nil
 }
 
-// read leaves the checkpoint out of some batches. The node must keep the previous one then, and drop the repeats.
+// read leaves the checkpoint out of some batches. The node must keep the previous one then, and drop the duplicates.
 func (r *reader) read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	if !loop.Sleep(ctx, min(rand.N(time.Second), time.Duration(req.MaxWaitMs)*time.Millisecond)) {
 		return nil, ctx.Err()
@@ -166,7 +166,7 @@ func withSource(p plan) (names []string) {
 }
 
 // gap deletes all records, one of them unread. The operator skips the gap, and until then the source must stand still.
-func gap(a *act) {
+func gap(a *action) {
 	u := a.upstreams[a.Target]
 	if !a.begin("gap " + a.Target) {
 		return

@@ -26,7 +26,7 @@ type Emitter struct {
 	Channel, Name string
 	Kind          string // webhook or file
 	Ordered       bool   // per key
-	GivesUp       bool   // after four attempts, or at once when it is refused for good
+	GivesUp       bool   // after four attempts, or at once when it is rejected for good
 }
 
 // Emitters lists every emitter of the channels.

@@ -12,7 +12,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Observer asks every node about itself again and again, and remembers the newest answers.
+// Observer asks every node about itself again and again, and remembers the newest responses.
 type Observer struct {
 	clock history.Clock
 	out   *history.Writer[history.Observation]
@@ -22,7 +22,7 @@ type Observer struct {
 	applied uint64 // the highest of all, of any node at any time
 }
 
-// NewObserver returns an observer that appends each answer to out. It is safe for concurrent use.
+// NewObserver returns an observer that appends each response to out. It is safe for concurrent use.
 func NewObserver(clock history.Clock, out *history.Writer[history.Observation]) *Observer {
 	return &Observer{clock: clock, out: out, newest: map[string]history.Observation{}}
 }
@@ -100,14 +100,14 @@ func (o *Observer) SameState(ctx context.Context, clients []*client.Client) erro
 	return errors.New("the nodes told no hash of the same index")
 }
 
-// Note records an answer.
+// Note records a response.
 func (o *Observer) Note(obs history.Observation) {
 	o.mu.Lock()
 	was := o.newest[obs.Node]
 	o.newest[obs.Node] = obs
 	o.applied = max(o.applied, obs.Applied)
 	o.mu.Unlock()
-	if was.Hashes != nil && obs.Hashes != nil { // the ring repeats itself in each answer; only what is new is kept
+	if was.Hashes != nil && obs.Hashes != nil { // the ring repeats itself in each response; only what is new is kept
 		fresh := map[string]string{}
 		for k, h := range obs.Hashes {
 			if was.Hashes[k] != h {
@@ -141,7 +141,7 @@ func (o *Observer) Highest() uint64 {
 	return o.applied
 }
 
-// Term returns the highest term in the newest answers.
+// Term returns the highest term in the newest responses.
 func (o *Observer) Term() (top uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

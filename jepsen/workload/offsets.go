@@ -52,7 +52,7 @@ func (w *OffsetWriter) Run(stop, last context.Context) error {
 	return w.rec.out.Close()
 }
 
-// onePartition is false when a commit and the question what became of it found no answer before last was done.
+// onePartition is false when a commit and the question what became of it found no response before last was done.
 func (w *OffsetWriter) onePartition(stop, last context.Context) bool {
 	var at uint64 // records committed, as far as is known
 	for range opsPerPartition {
@@ -103,7 +103,7 @@ func (w *OffsetWriter) commit(ctx context.Context, at, n uint64) bool {
 	return send(ctx, w.rec, w.node, op, query, b.Bytes(), int(n)).Outcome == client.Done
 }
 
-// recover asks until some node answers where the source was.
+// recover asks until some node says where the source was.
 func (w *OffsetWriter) recover(ctx context.Context) (*history.Offset, bool) {
 	for ctx.Err() == nil {
 		w.node = w.rec.node(w.node, true)

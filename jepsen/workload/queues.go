@@ -33,7 +33,7 @@ func QueueSpecs(keep string) map[string]string {
 	return specs
 }
 
-// RunQueues runs a sender and three workers for each queue. The senders begin no request after stop, and repeat none
+// RunQueues runs a sender and three workers for each queue. The senders begin no request after stop, and retry none
 // after last. It returns when the workers have emptied the queues. think is the mean time between two sends.
 func RunQueues(stop, last context.Context, env *Env, think time.Duration) error {
 	var senders, workers sync.WaitGroup
@@ -88,7 +88,7 @@ type queueUser struct {
 	think time.Duration
 }
 
-type queueAnswer struct {
+type queueResponse struct {
 	MessageID string
 	Messages  []struct {
 		MessageID, Body, ReceiptHandle string
@@ -97,8 +97,8 @@ type queueAnswer struct {
 }
 
 // call records one request.
-func (u *queueUser) call(ctx context.Context, op history.Op, action string, in map[string]any) (history.Op, queueAnswer) {
-	node, out := u.node(nil, true), queueAnswer{}
+func (u *queueUser) call(ctx context.Context, op history.Op, action string, in map[string]any) (history.Op, queueResponse) {
+	node, out := u.node(nil, true), queueResponse{}
 	op.Node = node.Node
 	op.Channel = u.queue
 	in["QueueUrl"] = u.queue
@@ -122,7 +122,7 @@ func (u *queueUser) rest(ctx context.Context, most time.Duration) {
 	u.env.think(ctx, time.Duration(u.random.Int64N(int64(most)+1)))
 }
 
-// send repeats each message until it is confirmed, so the order of a group is known.
+// send retries each message until it is confirmed, so the order of a group is known.
 func (u *queueUser) send(stop, last context.Context) {
 	for n := 1; stop.Err() == nil; n++ {
 		m := history.Seen{ID: fmt.Sprint(u.queue, " ", n), Key: fmt.Sprint("k", u.random.IntN(8))}

@@ -17,7 +17,7 @@ import (
 // Timed is the channel whose dedup window and retry budget end during the run. It is no part of other runs.
 const Timed = "timed"
 
-// TimedHook is its emitter. The destination refuses the events whose ids begin with "doomed", and takes all
+// TimedHook is its emitter. The destination rejects the events whose ids begin with "doomed", and takes all
 // others, so that it never seems to be down as a whole.
 const TimedHook = "timed-hook"
 
@@ -25,9 +25,9 @@ const (
 	// TimedBackoff is between two attempts of the emitter, always.
 	TimedBackoff = time.Second
 	timedEvery   = 400 * time.Millisecond // between two new ids
-	doomedEvery  = 20                     // every so many ids is one that the destination refuses: so few that its breaker mostly stays closed
+	doomedEvery  = 20                     // every so many ids is one that the destination rejects: so few that its breaker mostly stays closed
 	lettersEvery = 500 * time.Millisecond // between two looks at the dead letters
-	headStart    = 300 * time.Millisecond // of the repeat before the window's end; it may take a second try
+	headStart    = 300 * time.Millisecond // of the resend before the window's end; it may take a second try
 )
 
 // TimedSpec returns the spec of Timed: its window, and the ttl of its retries.
@@ -48,7 +48,7 @@ func SplitTimed(all []destination.Attempt) (timed, others []destination.Attempt)
 	return timed, others
 }
 
-// Repeats writes events to Timed and sends each id twice more: just before its window ends, when it must be a
+// Resender writes events to Timed and sends each id twice more: just before its window ends, when it must be a
 // duplicate, and after it is forgotten, when it must be new.
 type Resender struct {
 	env    *Env
@@ -56,7 +56,7 @@ type Resender struct {
 	out    *history.Writer[history.Op]
 }
 
-// NewRepeats opens its history.
+// NewResender opens its history.
 func NewResender(env *Env, window time.Duration) (*Resender, error) {
 	out, err := history.Create[history.Op](filepath.Join(env.Dir, "resends.jsonl"))
 	return &Resender{env, window, out}, err
@@ -132,12 +132,12 @@ func (l *LetterWatch) Run(stop context.Context) error {
 				op.Seen = append(op.Seen, history.Seen{ID: d.ID, Position: d.Position})
 			}
 		}
-		answer := client.Response{Outcome: client.Done}
+		response := client.Response{Outcome: client.Done}
 		if err != nil {
-			answer = client.Response{Err: err}
+			response = client.Response{Err: err}
 			at++
 		}
-		l.rec.complete(op, answer)
+		l.rec.complete(op, response)
 	}
 	return l.rec.out.Close()
 }

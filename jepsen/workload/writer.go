@@ -164,13 +164,13 @@ func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, q
 	}
 	a := c.DoWith(ctx, http.MethodPost, "/v1/channels/"+op.Channel+"/events", q, header, body)
 	if a.Outcome == client.Done {
-		var answer client.IngestResponse
-		if err := json.Unmarshal(a.Body, &answer); err != nil {
+		var response client.IngestResponse
+		if err := json.Unmarshal(a.Body, &response); err != nil {
 			a.Outcome, a.Err = client.Unknown, fmt.Errorf("response: %w", err)
-		} else if len(answer.Events) != want {
-			a.Outcome, a.Err = client.Unknown, fmt.Errorf("response names %d events of %d: %.200s", len(answer.Events), want, a.Body)
+		} else if len(response.Events) != want {
+			a.Outcome, a.Err = client.Unknown, fmt.Errorf("response names %d events of %d: %.200s", len(response.Events), want, a.Body)
 		}
-		op.Index, op.Acks = answer.Index, answer.Events
+		op.Index, op.Acks = response.Index, response.Events
 	}
 	rec.complete(op, a)
 	if a.Outcome == client.Done {

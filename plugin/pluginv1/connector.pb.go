@@ -70,17 +70,17 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_connector_proto_rawDescGZIP(), []int{0}
 }
 
-// Exactness says how a sink keeps a repeated delivery from taking effect twice.
+// Exactness says how a sink keeps a duplicate delivery from taking effect twice.
 type Exactness int32
 
 const (
-	// A repeat arrives twice, under the same ids.
+	// A redelivered event arrives twice, under the same ids.
 	Exactness_EXACTNESS_NONE Exactness = 0
 	// The sink writes events and their marks in one transaction.
 	Exactness_EXACTNESS_TRANSACTION Exactness = 1
-	// A repeat writes the same bytes under the same name.
+	// A duplicate writes the same bytes under the same name.
 	Exactness_EXACTNESS_OVERWRITE Exactness = 2
-	// The destination drops repeated ids within its dedup window.
+	// The destination drops duplicate ids within its dedup window.
 	Exactness_EXACTNESS_DEDUP Exactness = 3
 )
 
@@ -282,7 +282,7 @@ type Instance struct {
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	// Generation differs when the source or emitter is deleted and created again, because epochs then start anew.
 	Generation uint64 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Epoch grows with each new owner. A restarted plugin gets the same epoch again. Refuse lower epochs to fence.
+	// Epoch grows with each new owner. A restarted plugin gets the same epoch again. Reject lower epochs to fence.
 	Epoch uint64 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Upstream is set only in the Check of a sink.
 	Upstream      *Upstream `protobuf:"bytes,9,opt,name=upstream,proto3" json:"upstream,omitempty"`
@@ -523,7 +523,7 @@ type Description struct {
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Exactness, and the fields below, concern sinks only.
 	Exactness Exactness `protobuf:"varint,2,opt,name=exactness,proto3,enum=penstock.plugin.v1.Exactness" json:"exactness,omitempty"`
-	// How long a repeat is recognised. 0 is for ever, which EXACTNESS_DEDUP does not allow. Open must fail if the
+	// How long a duplicate is recognised. 0 is for ever, which EXACTNESS_DEDUP does not allow. Open must fail if the
 	// destination's real window is shorter.
 	DedupWindowMs uint64 `protobuf:"varint,3,opt,name=dedup_window_ms,json=dedupWindowMs,proto3" json:"dedup_window_ms,omitempty"`
 	// The sink serves Schema.

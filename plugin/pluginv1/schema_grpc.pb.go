@@ -30,7 +30,7 @@ const (
 type SchemaClient interface {
 	// Prepare is called after Sink.Open, before the first batch that needs the version. It creates or widens a table, or
 	// registers a subject. Every new process is told again, and an older version may follow a newer one, so Prepare
-	// must be idempotent. It refuses a change that would lose data with FAILED_PRECONDITION and the reason.
+	// must be idempotent. It rejects a change that would lose data with FAILED_PRECONDITION and the reason.
 	// Calls never overlap each other, but may overlap Deliver.
 	Prepare(ctx context.Context, in *SchemaVersion, opts ...grpc.CallOption) (*Empty, error)
 }
@@ -61,7 +61,7 @@ func (c *schemaClient) Prepare(ctx context.Context, in *SchemaVersion, opts ...g
 type SchemaServer interface {
 	// Prepare is called after Sink.Open, before the first batch that needs the version. It creates or widens a table, or
 	// registers a subject. Every new process is told again, and an older version may follow a newer one, so Prepare
-	// must be idempotent. It refuses a change that would lose data with FAILED_PRECONDITION and the reason.
+	// must be idempotent. It rejects a change that would lose data with FAILED_PRECONDITION and the reason.
 	// Calls never overlap each other, but may overlap Deliver.
 	Prepare(context.Context, *SchemaVersion) (*Empty, error)
 	mustEmbedUnimplementedSchemaServer()

@@ -80,9 +80,9 @@ type Class int32
 const (
 	// The host tries again.
 	Class_CLASS_TRANSIENT Class = 0
-	// The destination refuses the event. It becomes a dead letter.
+	// The destination rejects the event. It becomes a dead letter.
 	Class_CLASS_PERMANENT Class = 1
-	// The destination refuses the credentials. The host tries again.
+	// The destination rejects the credentials. The host tries again.
 	Class_CLASS_AUTH Class = 2
 	// The event can never be written there. It becomes poison.
 	Class_CLASS_POISON Class = 3
@@ -212,7 +212,7 @@ type SinkBatch struct {
 	// The host tries permanent failures again too (on_key_failure: park), so they also hold back the later events.
 	Parks bool `protobuf:"varint,7,opt,name=parks,proto3" json:"parks,omitempty"`
 	// If set, the id of a replay job by which an operator sends events again, even those below settled_below. The
-	// emitter's own marks do not apply to them. A sink recognises repeats within the job by marks under this id.
+	// emitter's own marks do not apply to them. A sink recognises duplicates within the job by marks under this id.
 	Job           string `protobuf:"bytes,8,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

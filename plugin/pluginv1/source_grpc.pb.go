@@ -44,7 +44,7 @@ type SourceClient interface {
 	// batches, one at a time, also during a Read. A crash can lose an Ack.
 	Ack(ctx context.Context, in *AckRequest, opts ...grpc.CallOption) (*Empty, error)
 	// Cleanup removes the things that a deleted source held upstream, such as a replication slot. It is called without
-	// Open, and may be repeated.
+	// Open, and may be retried.
 	Cleanup(ctx context.Context, in *Instance, opts ...grpc.CallOption) (*Empty, error)
 }
 
@@ -115,7 +115,7 @@ type SourceServer interface {
 	// batches, one at a time, also during a Read. A crash can lose an Ack.
 	Ack(context.Context, *AckRequest) (*Empty, error)
 	// Cleanup removes the things that a deleted source held upstream, such as a replication slot. It is called without
-	// Open, and may be repeated.
+	// Open, and may be retried.
 	Cleanup(context.Context, *Instance) (*Empty, error)
 	mustEmbedUnimplementedSourceServer()
 }

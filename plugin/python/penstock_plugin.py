@@ -24,7 +24,7 @@ class Permanent(Exception):
 
 
 class Auth(Exception):
-    """The other system refuses the credentials."""
+    """The other system rejects the credentials."""
 
 
 def serve(connector, source=None, sink=None, schema=None):

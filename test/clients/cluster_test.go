@@ -105,7 +105,7 @@ func TestEachRefusalOfARealNodeFailsOneEvent(t *testing.T) {
 		c.put(language, `,"types":["t"],"schema":{"type":"object"}`)
 		d := open(t, language, command{Addresses: c.addresses, Channel: language})
 		var want []string
-		var refused []int
+		var rejected []int
 		for i, invalid := range []command{
 			{Key: "k", Data: "against the schema"},
 			{Data: valid.Data},
@@ -119,9 +119,9 @@ func TestEachRefusalOfARealNodeFailsOneEvent(t *testing.T) {
 			{Key: "k", Data: map[string]int{"n": 2}, ID: "0-0"}, // a conflict
 		} {
 			want = append(want, d.enqueueMany(fmt.Sprint(i, "-"), 50, valid)...)
-			refused = append(refused, d.enqueue(invalid))
+			rejected = append(rejected, d.enqueue(invalid))
 		}
-		for _, n := range refused {
+		for _, n := range rejected {
 			// The outcome is unknown if a busy machine has caused an election.
 			require.Regexp(t, `400 bad-event|413 too-large|another event with this id`, d.outcome(n).Error, "%s: event %d", language, n)
 		}

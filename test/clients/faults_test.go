@@ -55,8 +55,8 @@ func (s *saboteur) close() {
 const (
 	cutRequest = iota
 	holdRequest
-	dropAnswer
-	cutAnswer
+	dropResponse
+	cutResponse
 	badGateway
 	kindsOfFault
 )
@@ -86,21 +86,21 @@ func (s *saboteur) serve(w http.ResponseWriter, r *http.Request, node string) {
 		s.late.Go(func() { time.Sleep(rand.N(20 * time.Millisecond)); s.forward(r, body, node) })
 		panic(http.ErrAbortHandler)
 	}
-	resp, answer := s.forward(r, body, node)
+	resp, response := s.forward(r, body, node)
 	switch {
-	case resp == nil || fault == dropAnswer:
+	case resp == nil || fault == dropResponse:
 		panic(http.ErrAbortHandler)
 	case fault == badGateway:
 		http.Error(w, "bad gateway", http.StatusBadGateway)
 		return
 	}
 	maps.Copy(w.Header(), resp.Header)
-	w.Header().Set("Content-Length", strconv.Itoa(len(answer)))
+	w.Header().Set("Content-Length", strconv.Itoa(len(response)))
 	w.WriteHeader(resp.StatusCode)
-	if fault == cutAnswer {
-		answer = answer[:rand.N(len(answer))]
+	if fault == cutResponse {
+		response = response[:rand.N(len(response))]
 	}
-	_, _ = w.Write(answer)
+	_, _ = w.Write(response)
 }
 
 // forward returns nil if the node gives no whole answer.
@@ -115,11 +115,11 @@ func (s *saboteur) forward(r *http.Request, body []byte, node string) (*http.Res
 		return nil, nil
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return nil, nil
 	}
-	return resp, answer
+	return resp, response
 }
 
 const keys = 100

@@ -25,7 +25,7 @@ func TestTheLibrariesSurviveTheTrapsOfTheirLanguages(t *testing.T) {
 			case strings.HasPrefix(c.ids[0], "held"):
 				<-c.request.Context().Done()
 			case strings.HasPrefix(c.ids[0], "repeated") && !again:
-				c.refuse(apitype.Problem{Status: 503, Type: apitype.KindNoLeader})
+				c.reject(apitype.Problem{Status: 503, Type: apitype.KindNoLeader})
 			default:
 				c.commit()
 			}

@@ -25,13 +25,13 @@ import (
 var rules = map[string]func(t *testing.T, language string){
 	"events gather while a request is under way":         gathers,
 	"a request has all that the event has":               encodes,
-	"a lost response is retried with the same ids":       repeats,
+	"a lost response is retried with the same ids":       retriesLostResponses,
 	"an unknown outcome stays unknown after a rejection": staysUnknown,
-	"a retry ends before the dedup window does":          stopsRepeating,
+	"a retry ends before the dedup window does":          stopsRetrying,
 	"an unavailable node is left at once":                failsOver,
 	"an overloaded node gets its pause":                  honoursRetryAfter,
 	"a request that never fits a limit shrinks":          shrinks,
-	"an interim response is no rejection":                awaitsFinalAnswer,
+	"an interim response is no rejection":                awaitsFinalResponse,
 	"a final rejection is not retried":                   failsPromptly,
 	"an invalid event fails alone, at a linear cost":     isolates,
 	"a request that is too large is split in order":      splits,
@@ -121,14 +121,14 @@ func encodes(t *testing.T, language string) {
 }
 
 // lostAnswers are the ways in which a committed request can look to its sender.
-var lostAnswers = []func(*call){
+var lostResponses = []func(*call){
 	func(*call) { panic(http.ErrAbortHandler) },
 	func(c *call) { c.Header().Set("Content-Length", "100"); fmt.Fprint(c, `{"events":[`) },
 	func(c *call) {
-		c.refuse(apitype.Problem{Status: 504, Type: apitype.KindUnknownOutcome, Committed: "unknown"})
+		c.reject(apitype.Problem{Status: 504, Type: apitype.KindUnknownOutcome, Committed: "unknown"})
 	},
 	func(c *call) {
-		c.refuse(apitype.Problem{Status: 500, Type: apitype.KindInternal, Committed: "unknown"})
+		c.reject(apitype.Problem{Status: 500, Type: apitype.KindInternal, Committed: "unknown"})
 	},
 	func(c *call) { c.page(408) },
 	func(c *call) { c.page(502) },
@@ -146,7 +146,7 @@ var lostAnswers = []func(*call){
 
 // losing stores all events. It answers the event "lost-N" with lostAnswers[N], and passes its repeats to then.
 func losing(then func(*call)) func(*call) {
-	seen := make([]atomic.Bool, len(lostAnswers))
+	seen := make([]atomic.Bool, len(lostResponses))
 	return func(c *call) {
 		c.store()
 		var n int
@@ -156,16 +156,16 @@ func losing(then func(*call)) func(*call) {
 		case seen[n].Swap(true):
 			then(c)
 		default:
-			lostAnswers[n](c)
+			lostResponses[n](c)
 		}
 	}
 }
 
-func repeats(t *testing.T, language string) {
+func retriesLostResponses(t *testing.T, language string) {
 	s := newScripted(t, 2, losing((*call).commit))
 	d := open(t, language, command{Addresses: s.addresses, TimeoutMS: 300})
 	var ids []string
-	for n := range lostAnswers {
+	for n := range lostResponses {
 		ids = append(ids, fmt.Sprint("lost-", n))
 		require.True(t, d.expect(d.enqueue(command{ID: ids[n]}), committed).Duplicate)
 	}
@@ -176,13 +176,13 @@ func repeats(t *testing.T, language string) {
 func staysUnknown(t *testing.T, language string) {
 	s := newScripted(t, 1, losing((*call).forbid))
 	d := open(t, language, command{Addresses: s.addresses, TimeoutMS: 300})
-	for n := range lostAnswers {
+	for n := range lostResponses {
 		d.expect(d.enqueue(command{}), committed)
 		require.Equal(t, 403, d.expect(d.enqueue(command{ID: fmt.Sprint("lost-", n)}), unknown).Status)
 	}
 }
 
-func stopsRepeating(t *testing.T, language string) {
+func stopsRetrying(t *testing.T, language string) {
 	s := newScripted(t, 1, losing((*call).commit))
 	d := open(t, language, command{Addresses: s.addresses, RetryForMS: 10}) // less than any pause
 	require.Contains(t, d.expect(d.enqueue(command{ID: "lost-0"}), unknown).Error, "forgotten")
@@ -193,7 +193,7 @@ func stopsRepeating(t *testing.T, language string) {
 func failsOver(t *testing.T, language string) {
 	s := newScripted(t, 2, func(c *call) {
 		if c.node == 0 {
-			c.refuse(apitype.Problem{Status: 503, Type: apitype.KindNoLeader, RetryAfterSeconds: 30})
+			c.reject(apitype.Problem{Status: 503, Type: apitype.KindNoLeader, RetryAfterSeconds: 30})
 			return
 		}
 		c.forbid()
@@ -207,9 +207,9 @@ func honoursRetryAfter(t *testing.T, language string) {
 	s := newScripted(t, 2, func(c *call) {
 		switch c.number {
 		case 0:
-			c.refuse(apitype.Problem{Status: 429, Type: apitype.KindQuota, RetryAfterSeconds: 1})
+			c.reject(apitype.Problem{Status: 429, Type: apitype.KindQuota, RetryAfterSeconds: 1})
 		case 1:
-			c.refuse(apitype.Problem{Status: 507, Type: apitype.KindStorageFull})
+			c.reject(apitype.Problem{Status: 507, Type: apitype.KindStorageFull})
 		default:
 			c.commit()
 		}
@@ -226,7 +226,7 @@ func honoursRetryAfter(t *testing.T, language string) {
 func shrinks(t *testing.T, language string) {
 	d, s, g := gated(t, language, command{}, func(c *call) {
 		if len(c.ids) > 4 {
-			c.refuse(apitype.Problem{Status: 429, Type: apitype.KindOverloaded})
+			c.reject(apitype.Problem{Status: 429, Type: apitype.KindOverloaded})
 			return
 		}
 		c.commit()
@@ -237,7 +237,7 @@ func shrinks(t *testing.T, language string) {
 	s.requireStored(append([]string{"plug"}, ids...)...)
 }
 
-func awaitsFinalAnswer(t *testing.T, language string) {
+func awaitsFinalResponse(t *testing.T, language string) {
 	s := newScripted(t, 1, func(c *call) {
 		if c.number == 0 {
 			c.WriteHeader(http.StatusProcessing)
@@ -267,7 +267,7 @@ func isolates(t *testing.T, language string) {
 	d, s, g := gated(t, language, command{}, func(c *call) {
 		switch at := slices.IndexFunc(c.ids, func(id string) bool { return strings.HasPrefix(id, "bad") }); {
 		case at >= 0:
-			c.refuse(apitype.Problem{Status: 400, Type: apitype.KindBadEvent, Ordinal: &at})
+			c.reject(apitype.Problem{Status: 400, Type: apitype.KindBadEvent, Ordinal: &at})
 		case slices.Contains(c.ids, "disliked0"):
 			c.page(400)
 		default:
@@ -298,13 +298,13 @@ func isolates(t *testing.T, language string) {
 }
 
 func splits(t *testing.T, language string) {
-	var refused atomic.Int64
+	var rejected atomic.Int64
 	d, s, g := gated(t, language, command{}, func(c *call) {
 		if c.size <= 10_000 {
 			c.commit()
 			return
 		}
-		refused.Add(1)
+		rejected.Add(1)
 		c.page(413)
 	})
 	first := d.enqueueMany("a", 300, command{Pad: 400})
@@ -314,7 +314,7 @@ func splits(t *testing.T, language string) {
 	require.Equal(t, 413, d.expect(huge, notCommitted).Status)
 	d.expectRest(huge+1, committed)
 	s.requireStored(slices.Concat([]string{"plug"}, first, last)...)
-	require.Less(t, refused.Load(), int64(10), "the producer remembers the limit")
+	require.Less(t, rejected.Load(), int64(10), "the producer remembers the limit")
 }
 
 func verifiesNodes(t *testing.T, language string) {
@@ -323,9 +323,9 @@ func verifiesNodes(t *testing.T, language string) {
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	stranger := open(t, language, command{Addresses: []string{server.URL}})
-	stranger.enqueue(command{})
-	stranger.until("a retry", func() bool { return stranger.retries > 0 })
+	outsider := open(t, language, command{Addresses: []string{server.URL}})
+	outsider.enqueue(command{})
+	outsider.until("a retry", func() bool { return outsider.retries > 0 })
 
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	d := open(t, language, command{Addresses: []string{server.Listener.Addr().String()}, CA: string(ca)})
@@ -340,9 +340,9 @@ func checksAddresses(t *testing.T, language string) {
 		require.Contains(t, d.do(command{Op: "open", Channel: "c", Addresses: addresses}).Error, "address", addresses)
 	}
 	for _, address := range []string{"http://me:hidden@host:1", "https://me:hidden@host/path"} {
-		refusal := d.do(command{Op: "open", Channel: "c", Addresses: []string{address}}).Error
-		require.Contains(t, refusal, "password")
-		require.NotContains(t, refusal, "hidden")
+		rejection := d.do(command{Op: "open", Channel: "c", Addresses: []string{address}}).Error
+		require.Contains(t, rejection, "password")
+		require.NotContains(t, rejection, "hidden")
 	}
 	require.Empty(t, d.do(command{Op: "open", Channel: "c", Addresses: []string{"[::1]:80", "https://host", "http://host:1/"}}).Error)
 }

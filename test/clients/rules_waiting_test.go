@@ -83,7 +83,7 @@ func abandons(t *testing.T, language string) {
 	d.expect(1, notCommitted)
 
 	s := newScripted(t, 1, func(c *call) {
-		c.refuse(apitype.Problem{Status: 429, Type: apitype.KindOverloaded, RetryAfterSeconds: 30})
+		c.reject(apitype.Problem{Status: 429, Type: apitype.KindOverloaded, RetryAfterSeconds: 30})
 	})
 	d = open(t, language, command{Addresses: s.addresses})
 	d.enqueue(command{})
@@ -97,10 +97,10 @@ func TestOverloadSlowsTheCallerAndMemoryStaysFlat(t *testing.T) {
 	systems.Only(t)
 	inParallel(t, func(t *testing.T, language string) {
 		const warm, size = 1024, 32 << 10
-		var refusals atomic.Int64
+		var rejections atomic.Int64
 		s := newScripted(t, 1, func(c *call) {
-			if c.ids[0] == "b0" && refusals.Add(1) <= 3 {
-				c.refuse(apitype.Problem{Status: 429, Type: apitype.KindOverloaded})
+			if c.ids[0] == "b0" && rejections.Add(1) <= 3 {
+				c.reject(apitype.Problem{Status: 429, Type: apitype.KindOverloaded})
 				return
 			}
 			c.commit()

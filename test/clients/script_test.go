@@ -122,7 +122,7 @@ func (c *call) commitAs(node, leader int) {
 }
 
 // refuse answers as a node does.
-func (c *call) refuse(p apitype.Problem) {
+func (c *call) reject(p apitype.Problem) {
 	if p.Type = apitype.ProblemPrefix + p.Type; p.Committed == "" {
 		p.Committed = "no"
 	}
@@ -134,7 +134,7 @@ func (c *call) refuse(p apitype.Problem) {
 	_ = json.NewEncoder(c).Encode(p)
 }
 
-func (c *call) forbid() { c.refuse(apitype.Problem{Status: 403, Type: apitype.KindForbidden}) }
+func (c *call) forbid() { c.reject(apitype.Problem{Status: 403, Type: apitype.KindForbidden}) }
 
 // page answers as a proxy does.
 func (c *call) page(status int) {

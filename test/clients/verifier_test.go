@@ -60,7 +60,7 @@ func TestTheOtherVerifiersAcceptOnlyWhatPenstockSigned(t *testing.T) {
 func verifies(t *testing.T, language string) {
 	d := start(t, language)
 	readsEachMode(t, d)
-	refusesForgeries(t, d)
+	rejectsForgeries(t, d)
 }
 
 func readsEachMode(t *testing.T, d *driver) {
@@ -108,7 +108,7 @@ func readsEachMode(t *testing.T, d *driver) {
 	require.Equal(t, want, read(events...))
 }
 
-func refusesForgeries(t *testing.T, d *driver) {
+func rejectsForgeries(t *testing.T, d *driver) {
 	genuine := signed(t, event.Event{ID: "a", Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(`{"cents":1}`)})
 	signer, err := standardwebhooks.NewWebhook(newSecret)
 	require.NoError(t, err)

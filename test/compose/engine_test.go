@@ -39,7 +39,7 @@ func findEngine(t *testing.T) (*engine, error) {
 		return nil, err
 	}
 	e := &engine{compose: compose[0]}
-	if os.Getenv("PENSTOCK_TEST_ENGINE") != "private" && e.answers() == nil {
+	if os.Getenv("PENSTOCK_TEST_ENGINE") != "private" && e.responds() == nil {
 		return e, nil
 	}
 	if os.Getuid() != 0 {
@@ -68,7 +68,7 @@ func installedCompose() (found [][]string, err error) {
 }
 
 // answers asks the server, not only the client.
-func (e *engine) answers() error {
+func (e *engine) responds() error {
 	return quiet(e.env, "docker", "version", "--format", "{{.Server.Version}}")
 }
 
@@ -125,7 +125,7 @@ func (e *engine) startPrivate(t *testing.T) error {
 		return fmt.Errorf("loopback of the engine's own network: %w", err)
 	}
 	for deadline := time.Now().Add(60 * time.Second); ; {
-		err := e.answers()
+		err := e.responds()
 		if err == nil {
 			t.Logf("started an engine of our own at %s", host)
 			return nil

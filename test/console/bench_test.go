@@ -27,9 +27,9 @@ func BenchmarkPages(b *testing.B) {
 	refund := s.grow(b, *benchEvents)
 	jar, _ := cookiejar.New(nil) // never fails
 	tab := tab{&http.Client{Jar: jar}, consoleOf(s.nodes[1])}
-	answer, err := tab.client.PostForm(tab.home+"login", url.Values{"token": {rootToken}})
+	response, err := tab.client.PostForm(tab.home+"login", url.Values{"token": {rootToken}})
 	require.NoError(b, err)
-	answer.Body.Close()
+	response.Body.Close()
 
 	all := append(pages(refund, s.slowReplay(b, "order.refunded").ID), [2]string{"search", "events?channel=archive&type=none"})
 	for _, page := range all {
@@ -68,7 +68,7 @@ func (s *shop) grow(t testing.TB, events int) (refund apitype.SentEvent) {
 		s.send(t, fmt.Sprint("tenant-", i), "order.paid", "c-1", 1)
 	}
 	s.put(t, "archive", `"order":"none","retention":{"keep":"24h"}`)
-	s.billingRefuses.Store(true)
+	s.billingRejects.Store(true)
 	for sent := 0; sent < events; sent += 50_000 {
 		body := []byte(strings.Repeat(`{"order":"ord-48000","customer":"c-1041","amount":4990}`+"\n", 1000))
 		for range 49 {
@@ -104,14 +104,14 @@ type tab struct {
 }
 
 func (t tab) load(page string) error {
-	answer, err := t.client.Get(t.home + page)
+	response, err := t.client.Get(t.home + page)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	html, err := io.ReadAll(answer.Body)
-	if answer.StatusCode != http.StatusOK || page != "login" && strings.HasSuffix(answer.Request.URL.Path, "/login") {
-		return fmt.Errorf("%s: %s\n%s", page, answer.Status, html)
+	defer response.Body.Close()
+	html, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK || page != "login" && strings.HasSuffix(response.Request.URL.Path, "/login") {
+		return fmt.Errorf("%s: %s\n%s", page, response.Status, html)
 	}
 	return err
 }

@@ -30,7 +30,7 @@ type shop struct {
 	url  string
 	sent atomic.Int64
 	// While these are set, billing refuses refunds and unknown customers, ci answers 503, and shipping refuses all.
-	billingRefuses, ciIsDown, shippingRefuses atomic.Bool
+	billingRejects, ciIsDown, shippingRejects atomic.Bool
 	lastKey                                   atomic.Value // that warehouse has got
 }
 
@@ -78,13 +78,13 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch path := r.URL.Path; {
 	case path == "/warehouse":
 		s.lastKey.Store(r.Header.Get("X-Key"))
-	case path == "/billing" && s.billingRefuses.Load() && has("order.refunded"):
+	case path == "/billing" && s.billingRejects.Load() && has("order.refunded"):
 		http.Error(w, "currency is required", http.StatusUnprocessableEntity)
-	case path == "/billing" && s.billingRefuses.Load() && has("c-unknown"):
+	case path == "/billing" && s.billingRejects.Load() && has("c-unknown"):
 		http.Error(w, "no such customer", http.StatusBadRequest)
 	case path == "/ci" && s.ciIsDown.Load():
 		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
-	case path == "/shipping" && s.shippingRefuses.Load():
+	case path == "/shipping" && s.shippingRejects.Load():
 		http.Error(w, "the address has no postcode", http.StatusUnprocessableEntity)
 	case path == "/evil":
 		http.Error(w, hostile+"\x1b[2J", http.StatusUnprocessableEntity)
@@ -122,9 +122,9 @@ func (s *shop) send(t testing.TB, channel, kind, customer string, n int) (last a
 
 // breakAll causes each kind of trouble, and waits until the cluster knows of it. It returns a dead letter's event.
 func (s *shop) breakAll(t testing.TB) (refund apitype.SentEvent) {
-	s.billingRefuses.Store(true)
+	s.billingRejects.Store(true)
 	s.ciIsDown.Store(true)
-	s.shippingRefuses.Store(true)
+	s.shippingRejects.Store(true)
 	s.send(t, "github", "push", "main", 40)
 	refund = s.send(t, "orders", "order.refunded", "c-1041", 12)
 	s.send(t, "orders", "order.paid", "c-unknown", 3)

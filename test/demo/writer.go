@@ -96,7 +96,7 @@ func (w *writer) batch(first, size int) []byte {
 	return b.Bytes()
 }
 
-// request repeats one batch under the same ids until it is acknowledged. The pause is short, because the failover is
+// request retries one batch under the same ids until it is acknowledged. The pause is short, because the failover is
 // measured.
 func (w *writer) request(ctx context.Context, body []byte) error {
 	for deadline := time.Now().Add(30 * time.Second); ; w.retries++ {

@@ -207,8 +207,8 @@ func (a *abuse) linesAreJSON(path string) {
 // Row 1: names that come with events never become file names, and never break a line of a dead letter or of the log.
 func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 	ctx, c := context.Background(), a.client()
-	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1}`)
-	_, err := c.PutChannel(ctx, "hostile", channelSpec("hostile", "", fileEmitter("files", "out", ""), refused), client.PutOptions{})
+	rejected := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1}`)
+	_, err := c.PutChannel(ctx, "hostile", channelSpec("hostile", "", fileEmitter("files", "out", ""), rejected), client.PutOptions{})
 	require.NoError(t, err)
 	names := []string{
 		"../../../../evil", "/etc/evil", "evil\x00evil", "evil\nevil\r\n{\"level\":\"ERROR\"}", strings.Repeat("evil", 1000), "evil\u202eexe.evil", "..%2f..%2fevil",
@@ -218,8 +218,8 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 	for i, name := range names {
 		body, err := json.Marshal([]map[string]any{{"specversion": "1.0", "id": name + fmt.Sprint(i), "source": name, "type": name, "subject": name, "partitionkey": name, "data": name}})
 		require.NoError(t, err)
-		status, answer := a.nodes[i%3].post("/v1/channels/hostile/events", batchType, body)
-		require.Contains(t, []int{200, 400}, status, answer)
+		status, response := a.nodes[i%3].post("/v1/channels/hostile/events", batchType, body)
+		require.Contains(t, []int{200, 400}, status, response)
 		if status == 200 {
 			accepted++
 		}
@@ -227,8 +227,8 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 		require.NoError(t, err)
 		req.URL.Path += "/" + name + "/" + name
 		req.Header.Set("Authorization", "Bearer "+a.k.tokens["viewer"])
-		status, answer = roundTrip(t, req)
-		require.Contains(t, []int{301, 307, 400, 404, 405}, status, "%q: %s", name, answer)
+		status, response = roundTrip(t, req)
+		require.Contains(t, []int{301, 307, 400, 404, 405}, status, "%q: %s", name, response)
 	}
 	require.Greater(t, accepted, 5)
 	eventually(t, 20*time.Second, "files are written, and some of the webhook's are dead", func() error {
@@ -265,8 +265,8 @@ func (a *abuse) bombsUnknown(t *testing.T, stop <-chan struct{}) {
 	rss := a.nodes[0].rss()
 	until(stop, func(i int) {
 		for _, token := range []string{"", "pst_wrong_wrong_wrong_wrong_wrong"} {
-			status, answer := a.bomb(t, a.nodes[0], token, "gzip", bomb)
-			require.Equal(t, 401, status, answer)
+			status, response := a.bomb(t, a.nodes[0], token, "gzip", bomb)
+			require.Equal(t, 401, status, response)
 		}
 	})
 	require.Less(t, a.nodes[0].rss()-rss, int64(64<<20))
@@ -317,8 +317,8 @@ func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 	}
 	<-stop
 	// Honest clients still get new connections, and the health check answers.
-	status, answer := p.ask("", "GET", "/healthz", "")
-	require.Equal(t, 200, status, answer)
+	status, response := p.ask("", "GET", "/healthz", "")
+	require.Equal(t, 200, status, response)
 	// A header that does not come is given up.
 	c, err := net.Dial("tcp", p.http)
 	require.NoError(t, err)
@@ -382,15 +382,15 @@ func (a *abuse) deepJSON(t *testing.T, stop <-chan struct{}) {
 		p := a.nodes[i%3]
 		for _, body := range []string{deep(500_000, "[", "]"), deep(150_000, `{"a":`, "}"), deep(1_000_000, "[", "")} {
 			start := time.Now()
-			status, answer := p.ask(root, "POST", "/v1/channels/orders/events", body)
-			require.Equal(t, 400, status, answer)
+			status, response := p.ask(root, "POST", "/v1/channels/orders/events", body)
+			require.Equal(t, 400, status, response)
 			require.Less(t, time.Since(start), 5*time.Second)
 		}
 		for _, route := range []string{"PUT /v1/channels/deep", "POST /v1/cluster/members", "POST /v1/dlq/replay", "POST /v1/emitters/a/b/pause"} {
 			method, path, _ := strings.Cut(route, " ")
 			for _, body := range []string{deep(30_000, "[", "]"), deep(10_000, `{"a":`, "}"), `{"name":` + deep(20_000, "[", "]") + "}", keys(4000)} {
-				status, answer := p.ask(root, method, path, body)
-				require.Contains(t, []int{400, 404, 413}, status, "%s %.40s: %s", route, body, answer)
+				status, response := p.ask(root, method, path, body)
+				require.Contains(t, []int{400, 404, 413}, status, "%s %.40s: %s", route, body, response)
 			}
 		}
 	})
@@ -419,10 +419,10 @@ func (a *abuse) nobodyHolds(t *testing.T, stop <-chan struct{}) {
 	}
 	until(stop, func(int) {
 		start := time.Now()
-		status, answer := p.ask(a.k.tokens["viewer"], "GET", "/v1/events/none", "")
-		require.Equal(t, 404, status, answer)
-		status, answer = p.ask(a.k.tokens["operator"], "POST", "/v1/dlq/replay", `{"ids":["none"]}`)
-		require.Equal(t, 200, status, answer)
+		status, response := p.ask(a.k.tokens["viewer"], "GET", "/v1/events/none", "")
+		require.Equal(t, 404, status, response)
+		status, response = p.ask(a.k.tokens["operator"], "POST", "/v1/dlq/replay", `{"ids":["none"]}`)
+		require.Equal(t, 200, status, response)
 		require.Less(t, time.Since(start), 10*time.Second)
 	})
 	wg.Wait()
@@ -516,16 +516,16 @@ func (a *abuse) wrongTypes(t *testing.T, stop <-chan struct{}) {
 					if f == "to" && strings.HasSuffix(path, "transfer") && (v == `null` || v == `""`) {
 						continue // that means: to anybody
 					}
-					status, answer := a.nodes[i%3].ask(root, method, path, fmt.Sprintf(`{%q:%s}`, f, v))
-					require.True(t, status < 500 || status == 503 || status == 504, "%s {%q:%.40s}: %d %s", route, f, v, status, answer)
+					status, response := a.nodes[i%3].ask(root, method, path, fmt.Sprintf(`{%q:%s}`, f, v))
+					require.True(t, status < 500 || status == 503 || status == 504, "%s {%q:%.40s}: %d %s", route, f, v, status, response)
 				}
 			}
 			for _, body := range append(values, "", "{", "\x00", "[1", "nul") {
 				if strings.HasSuffix(path, "transfer") && (body == "" || body == "{}" || body == "null") {
 					continue
 				}
-				status, answer := a.nodes[0].ask(root, method, path, body)
-				require.True(t, status < 500 || status == 503 || status == 504, "%s %.40s: %d %s", route, body, status, answer)
+				status, response := a.nodes[0].ask(root, method, path, body)
+				require.True(t, status < 500 || status == 503 || status == 504, "%s %.40s: %d %s", route, body, status, response)
 			}
 		}
 	})

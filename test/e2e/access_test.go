@@ -143,16 +143,16 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 				if method == http.MethodDelete && (name == "admin" || name == "root") && strings.HasSuffix(path, "/orders") {
 					continue // it would
 				}
-				status, answer := p.ask(k.tokens[name], method, path, body)
+				status, response := p.ask(k.tokens[name], method, path, body)
 				if name == "root" || public || slices.Contains(may, name) {
-					require.NotContains(t, []int{401, 403}, status, "%s as %s at %s: %s", route, name, p.id, answer)
+					require.NotContains(t, []int{401, 403}, status, "%s as %s at %s: %s", route, name, p.id, response)
 				} else {
-					require.Equal(t, 403, status, "%s as %s at %s: %s", route, name, p.id, answer)
+					require.Equal(t, 403, status, "%s as %s at %s: %s", route, name, p.id, response)
 				}
 			}
 			for _, wrong := range []string{"", "pst_wrong_wrong_wrong_wrong_wrong_wrong_wrong"} {
-				status, answer := p.ask(wrong, method, path, body)
-				require.Equal(t, public, status != 401, "%s at %s: %s", route, p.id, answer)
+				status, response := p.ask(wrong, method, path, body)
+				require.Equal(t, public, status != 401, "%s at %s: %s", route, p.id, response)
 			}
 		}
 	}
@@ -165,8 +165,8 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	k.write(leader.id, "producer")
 	leader.signal(syscall.SIGHUP)
 	eventually(t, 10*time.Second, "the leader rejects the token", func() error {
-		if status, answer := send(leader); status != 401 {
-			return fmt.Errorf("%d %s", status, answer)
+		if status, response := send(leader); status != 401 {
+			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
@@ -174,10 +174,10 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	require.NoError(t, err)
 	for _, p := range g.nodes {
 		if p != leader {
-			status, answer := send(p)
-			require.Equal(t, 403, status, "%s: %s", p.id, answer)
-			require.Contains(t, answer, `"committed":"no"`)
-			require.Contains(t, answer, "not known here")
+			status, response := send(p)
+			require.Equal(t, 403, status, "%s: %s", p.id, response)
+			require.Contains(t, response, `"committed":"no"`)
+			require.Contains(t, response, "not known here")
 		}
 	}
 	after, err := g.client().Ledger(ctx, "orders")
@@ -190,8 +190,8 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	}
 	for _, p := range g.nodes {
 		eventually(t, 10*time.Second, p.id+" rejects the token", func() error {
-			if status, answer := send(p); status != 401 {
-				return fmt.Errorf("%d %s", status, answer)
+			if status, response := send(p); status != 401 {
+				return fmt.Errorf("%d %s", status, response)
 			}
 			return nil
 		})
@@ -223,8 +223,8 @@ func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err)
 	deep := []byte(strings.Repeat("[", 100) + strings.Repeat("]", 100))
-	status, answer := p.post("/v1/channels/orders/events", "application/json", deep)
-	require.Equal(t, 200, status, answer)
+	status, response := p.post("/v1/channels/orders/events", "application/json", deep)
+	require.Equal(t, 200, status, response)
 
 	text, err := os.ReadFile(p.config)
 	require.NoError(t, err)
@@ -245,8 +245,8 @@ func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	reload("limits: {depth: 50, header: 7s}\nlog: {level: debug}\n")
 	logged(`"changed":["limits.depth: 512 -> 50","log.level: info -> debug"]`)
 	logged(`"needs_restart":["limits.header: 5s -> 7s"]`)
-	status, answer = p.post("/v1/channels/orders/events", "application/json", deep)
-	require.Equal(t, 400, status, answer)
+	status, response = p.post("/v1/channels/orders/events", "application/json", deep)
+	require.Equal(t, 400, status, response)
 	logged(`"msg":"responded"`) // a line of debug
 
 	reload("limits: {depth: many}\n")
@@ -282,10 +282,10 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 		}
 		return nil
 	})
-	status, answer := p.ask("", "GET", "/v1/cluster", "")
-	require.Equal(t, 401, status, answer)
-	status, answer = p.ask(k.tokens["viewer"], "GET", "/v1/cluster", "")
-	require.Equal(t, 200, status, answer)
+	status, response := p.ask("", "GET", "/v1/cluster", "")
+	require.Equal(t, 401, status, response)
+	status, response = p.ask(k.tokens["viewer"], "GET", "/v1/cluster", "")
+	require.Equal(t, 200, status, response)
 }
 
 // Both load generators use their token at every node, also to read the nodes' CPU time. A caller without the right to

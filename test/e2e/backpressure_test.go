@@ -60,7 +60,7 @@ func startSlowGateway(t *testing.T, delay, retryAfter time.Duration, status func
 }
 
 // answered returns the requests that got this status, in the order of their arrival.
-func (g *gateway) answered(path string, status int) []gatewayRequest {
+func (g *gateway) responded(path string, status int) []gatewayRequest {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(g.requests[path]), func(q gatewayRequest) bool { return q.status != status })
@@ -70,7 +70,7 @@ func (g *gateway) answered(path string, status int) []gatewayRequest {
 func (g *gateway) requireKeyOrder(t *testing.T, path string, keys int) int {
 	t.Helper()
 	seen, last := map[int]bool{}, map[int]int{}
-	for _, q := range g.answered(path, http.StatusOK) {
+	for _, q := range g.responded(path, http.StatusOK) {
 		if !seen[q.id] {
 			require.GreaterOrEqual(t, q.id, last[q.id%keys])
 			seen[q.id], last[q.id%keys] = true, q.id
@@ -126,10 +126,10 @@ func (p *process) awaitGauge(name string, want float64) {
 // Events 0 and 1 are rejected and parked. Event 2 fails and has retries left. Each blocks two later events.
 func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	t.Parallel()
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	web := startGateway(t, func(_ string, id int) int {
 		switch {
-		case id == 0, id == 1 && !mended.Load():
+		case id == 0, id == 1 && !fixed.Load():
 			return http.StatusUnprocessableEntity
 		case id == 2:
 			return http.StatusInternalServerError
@@ -164,7 +164,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 		res, err := c.Replay(ctx, apitype.ActionRequest{IDs: []string{parked[1].ID}})
 		require.NoError(t, err)
 		require.Equal(t, map[string]int{want: 1}, res.Counts)
-		mended.Store(true)
+		fixed.Store(true)
 	}
 	res, err := c.Discard(ctx, apitype.ActionRequest{IDs: []string{parked[0].ID, retrying.DeadLetterID}, Reason: "test orders"})
 	require.NoError(t, err)
@@ -180,9 +180,9 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 func TestRetryAfterSurvivesChangePauseMoveAndRestart(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	var refused atomic.Bool
+	var rejected atomic.Bool
 	web := startGateway(t, func(string, int) int {
-		if !refused.Swap(true) {
+		if !rejected.Swap(true) {
 			return http.StatusTooManyRequests
 		}
 		return http.StatusOK
@@ -211,7 +211,7 @@ func TestRetryAfterSurvivesChangePauseMoveAndRestart(t *testing.T) {
 		p.start()
 	}
 	waitDelivered(t, c, "orders", 2*time.Minute)
-	waited := web.answered("/", http.StatusOK)[0].at.Sub(web.answered("/", http.StatusTooManyRequests)[0].at)
+	waited := web.responded("/", http.StatusOK)[0].at.Sub(web.responded("/", http.StatusTooManyRequests)[0].at)
 	require.Greater(t, waited, gatewayRetryAfter-time.Second, "a second is allowed for the cluster's time")
 }
 
@@ -258,7 +258,7 @@ func TestALongOutageCostsTheOtherEmittersNothing(t *testing.T) {
 				}
 				return nil
 			})
-			for _, q := range web.answered(path, http.StatusOK)[first:] {
+			for _, q := range web.responded(path, http.StatusOK)[first:] {
 				arrivals = append(arrivals, q.at.Sub(sentAt[q.id]))
 			}
 		}
@@ -274,7 +274,7 @@ func TestALongOutageCostsTheOtherEmittersNothing(t *testing.T) {
 	back := time.Now()
 	ledger := waitDelivered(t, c, "orders", 2*time.Minute)
 
-	probes := len(web.answered("/0", http.StatusServiceUnavailable))
+	probes := len(web.responded("/0", http.StatusServiceUnavailable))
 	t.Logf("%d events; median ack %s before, %s during; median arrival %s before, %s during; %d probes; caught up in %s",
 		len(sentAt), ackBefore, ack, arrivalBefore, arrival, probes, time.Since(back))
 	checkBalanced(t, ledger)

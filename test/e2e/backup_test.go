@@ -45,10 +45,10 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, c.PauseEmitter(ctx, "orders", "files", true, "build a backlog"))
-	hook.answer(http.StatusBadRequest)
+	hook.respondWith(http.StatusBadRequest)
 	sendByID(t, c, "rejected", batch("dead", 0, 1))
 	waitDelivered(t, c, "rejected", time.Minute)
-	hook.answer(http.StatusOK)
+	hook.respondWith(http.StatusOK)
 
 	w := startWriters(t, "orders", old.addresses(), 4, 5)
 	w.waitAcks(1000, time.Minute)

@@ -49,9 +49,9 @@ func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 			"a key twice":    strings.Replace(body, "{", `{"reason":"a","reason":"b",`, 1),
 			"a list":         "[" + body + "]",
 		} {
-			status, answer := p.do(method, path.Replace(pattern), "application/json", []byte(strings.Replace(bad, ",}", "}", 1)))
-			require.Equal(t, 400, status, "%s, %s: %s", route, what, answer)
-			require.Regexp(t, place, answer, "%s, %s", route, what)
+			status, response := p.do(method, path.Replace(pattern), "application/json", []byte(strings.Replace(bad, ",}", "}", 1)))
+			require.Equal(t, 400, status, "%s, %s: %s", route, what, response)
+			require.Regexp(t, place, response, "%s, %s", route, what)
 		}
 	}
 	require.Greater(t, tried, 9)

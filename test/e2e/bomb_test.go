@@ -128,14 +128,14 @@ func TestCompressionBombsAreRefusedWhileDecoding(t *testing.T) {
 			var wg sync.WaitGroup
 			for range parallel {
 				wg.Go(func() {
-					status, answer := postEncoded(t, p, k.tokens["producer"], c.encoding, c.body, chunked)
+					status, response := postEncoded(t, p, k.tokens["producer"], c.encoding, c.body, chunked)
 					if status != c.want && (status != 429 || c.want != 413) { // admission counts the most that a compressed body may be
-						t.Errorf("%s: %d %s", c.name, status, answer)
+						t.Errorf("%s: %d %s", c.name, status, response)
 					}
 				})
 				wg.Go(func() {
-					if status, answer := postEncoded(t, p, "", c.encoding, c.body, chunked); status != 401 {
-						t.Errorf("%s without a token: %d %s", c.name, status, answer)
+					if status, response := postEncoded(t, p, "", c.encoding, c.body, chunked); status != 401 {
+						t.Errorf("%s without a token: %d %s", c.name, status, response)
 					}
 				})
 			}
@@ -147,6 +147,6 @@ func TestCompressionBombsAreRefusedWhileDecoding(t *testing.T) {
 	ledger, err := g.client().Ledger(ctx, "orders")
 	require.NoError(t, err)
 	require.Zero(t, ledger.Accepted, "nothing was stored")
-	status, answer := postEncoded(t, p, k.tokens["producer"], "gzip", small.Bytes(), true)
-	require.Equal(t, 200, status, answer)
+	status, response := postEncoded(t, p, k.tokens["producer"], "gzip", small.Bytes(), true)
+	require.Equal(t, 200, status, response)
 }

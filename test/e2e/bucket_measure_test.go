@@ -37,12 +37,12 @@ func (d *distantBucket) serve(w http.ResponseWriter, r *http.Request, server htt
 		d.gets.Add(1)
 	}
 	due := time.After(time.Duration(math.Exp(0.4*rand.NormFloat64()) * float64(40*time.Millisecond)))
-	answer := httptest.NewRecorder()
-	server.ServeHTTP(answer, r)
+	response := httptest.NewRecorder()
+	server.ServeHTTP(response, r)
 	<-due
-	maps.Copy(w.Header(), answer.Header())
-	w.WriteHeader(answer.Code)
-	_, _ = answer.Body.WriteTo(w)
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	_, _ = response.Body.WriteTo(w)
 }
 
 func loadOrders(t *testing.T, p *process, cfg load.Config) *load.Result {
@@ -124,22 +124,22 @@ func TestBucketMeasureTakeOver(t *testing.T) {
 	server := testbucket.InMemory(t)
 	server.Inject(new(distantBucket).serve)
 	g := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH=100ms"))
-	holder, standby := g.nodes[0], g.add("n2")
-	holder.putOrders(fileEmitter("files", t.TempDir(), ""))
+	active, standby := g.nodes[0], g.add("n2")
+	active.putOrders(fileEmitter("files", t.TempDir(), ""))
 	limits := map[syscall.Signal]time.Duration{syscall.SIGTERM: 2 * time.Second, syscall.SIGKILL: 10 * time.Second}
 	for i, signal := range slices.Repeat([]syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}, 3)[:scale(t, 6, 1)] {
 		standby.startAsStandby()
-		loadOrders(t, holder, load.Config{Events: 3000, Duration: time.Minute, Rate: 1000, Batch: 10, Connections: 64})
+		loadOrders(t, active, load.Config{Events: 3000, Duration: time.Minute, Rate: 1000, Batch: 10, Connections: 64})
 		began := time.Now()
-		holder.signal(signal)
+		active.signal(signal)
 		standby.sendAt(i + 1)
 		took := time.Since(began)
 		t.Logf("active node %s: the standby acknowledges after %.1f s", signal, took.Seconds())
 		if os.Getenv("PENSTOCK_FULL") == "1" {
 			assert.Less(t, took, limits[signal])
 		}
-		holder.exit(time.Minute)
-		holder, standby = standby, holder
+		active.exit(time.Minute)
+		active, standby = standby, active
 	}
 }
 

@@ -54,8 +54,8 @@ func (p *process) loseDisks() {
 func (p *process) collectBucket() {
 	collections := func() int { return strings.Count(tailOf(p.logTo, 1<<30), "bucket collected") }
 	before := collections()
-	status, answer := p.post("/v1/cluster/snapshot", "", nil)
-	require.Equal(p.g.t, 200, status, answer)
+	status, response := p.post("/v1/cluster/snapshot", "", nil)
+	require.Equal(p.g.t, 200, status, response)
 	require.Eventually(p.g.t, func() bool { return collections() > before }, time.Minute, 50*time.Millisecond)
 }
 
@@ -78,9 +78,9 @@ func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
 		require.ErrorContains(t, err, "only a cache")
 	}
 	a.putOrders(fileEmitter("files", t.TempDir(), ""))
-	status, answer := b.post("/v1/channels/orders/events", batchType, batch("x", 0, 1))
+	status, response := b.post("/v1/channels/orders/events", batchType, batch("x", 0, 1))
 	require.Equal(t, 503, status)
-	require.Contains(t, answer, `"committed":"no"`)
+	require.Contains(t, response, `"committed":"no"`)
 	_, err := newClient(t, b.http, a.http).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err, "the client goes on to the active node")
 	g.awaitOutput(`\nn1 +active +ready.*\nn2 +standby +ready`, "status")
@@ -144,8 +144,8 @@ func loseAllDisks(t *testing.T, store *testbucket.Server) {
 		arrived[r.ID] = true
 	}
 	require.Len(t, arrived, 215)
-	status, answer := p.post("/v1/cluster/members", "application/json", []byte(`{"id":"n9"}`))
-	require.Equal(t, 409, status, answer)
+	status, response := p.post("/v1/cluster/members", "application/json", []byte(`{"id":"n9"}`))
+	require.Equal(t, 409, status, response)
 }
 
 func TestBucketFencesAPausedHolderWhichReturnsAsStandby(t *testing.T) {
@@ -200,8 +200,8 @@ func TestBucketOutageIsNotTreatedAsADiskFailure(t *testing.T) {
 	status, _ := p.do("GET", "/v1/channels/orders/offsets", "", nil)
 	require.Equal(t, 503, status, "a read needs the bucket even if nothing waits for it")
 	eventually(t, 10*time.Second, "an idle active node loses its lease", func() error {
-		if _, answer := p.do("GET", "/v1/cluster", "", nil); !strings.Contains(answer, `"lease":false`) {
-			return errors.New(answer)
+		if _, response := p.do("GET", "/v1/cluster", "", nil); !strings.Contains(response, `"lease":false`) {
+			return errors.New(response)
 		}
 		return nil
 	})
@@ -344,9 +344,9 @@ func TestBucketStandbyShowsHolderAndMetricsOnlyToViewers(t *testing.T) {
 	require.EqualValues(t, 1, p.metric("penstock_bucket_epoch"))
 	g.opts.token = ""
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/v1/cluster": 503, "/metrics": 401} {
-		status, answer := p.do("GET", path, "", nil)
+		status, response := p.do("GET", path, "", nil)
 		require.Equal(t, want, status, path)
-		require.NotContains(t, answer, g.nodes[0].http)
+		require.NotContains(t, response, g.nodes[0].http)
 	}
 }
 
@@ -400,8 +400,8 @@ func TestBucketWithoutItsHeadIsReplacedFromTheHoldersDirectory(t *testing.T) {
 
 	remove, err := http.NewRequest(http.MethodDelete, server.URL+"/"+testbucket.Name+"/penstock/head", nil)
 	require.NoError(t, err)
-	status, answer := roundTrip(t, remove)
-	require.Equal(t, http.StatusNoContent, status, answer)
+	status, response := roundTrip(t, remove)
+	require.Equal(t, http.StatusNoContent, status, response)
 	require.Contains(t, []int{3, 16}, p.exit(time.Minute))
 	acked := w.halt()
 	p.start() // as a supervisor would; this must leave the local log alone

@@ -68,7 +68,7 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 	}
 
 	// expect retries only while the node starts or has no leader.
-	expect := func(want int, p *process, as, method, path, body string, origin ...string) (answer []byte) {
+	expect := func(want int, p *process, as, method, path, body string, origin ...string) (response []byte) {
 		t.Helper()
 		c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: clients[as]}}
 		defer c.CloseIdleConnections()
@@ -81,13 +81,13 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 				return err
 			}
 			defer resp.Body.Close()
-			if answer, err = io.ReadAll(resp.Body); err != nil || resp.StatusCode >= 503 {
-				return fmt.Errorf("%s: %v", answer, err)
+			if response, err = io.ReadAll(resp.Body); err != nil || resp.StatusCode >= 503 {
+				return fmt.Errorf("%s: %v", response, err)
 			}
-			require.Equal(t, want, resp.StatusCode, "%s %s as %s at %s: %s", method, path, as, p.id, answer)
+			require.Equal(t, want, resp.StatusCode, "%s %s as %s at %s: %s", method, path, as, p.id, response)
 			return nil
 		})
-		return answer
+		return response
 	}
 	const channel = "/v1/channels/orders"
 	expect(201, g.nodes[0], "ada", "PUT", channel, `{"semantics":"at-least-once","order":"none","schema":{"type":"object"}}`)

@@ -42,9 +42,9 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 			out.Header = req.Header
 			resp, err := http.DefaultClient.Do(out)
 			require.NoError(t, err)
-			answer, _ := io.ReadAll(resp.Body)
+			response, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
-			require.Equal(t, 200, resp.StatusCode, "%s: %s", s.name, answer)
+			require.Equal(t, 200, resp.StatusCode, "%s: %s", s.name, response)
 			got := tailAll(t, g.nodes[0], name)
 			require.Len(t, got, 1)
 			e, err := event.ParseStructured([]byte(got[0].raw))

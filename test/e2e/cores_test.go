@@ -28,13 +28,13 @@ type crowd struct {
 	pipelined  int // requests that each client writes ahead; 0: it waits for each answer
 }
 
-func (c crowd) run(ctx context.Context, targets []*process, token string) (answers map[int]int) {
-	answers = map[int]int{}
+func (c crowd) run(ctx context.Context, targets []*process, token string) (responses map[int]int) {
+	responses = map[int]int{}
 	var mu sync.Mutex
 	count := func(status int) {
 		mu.Lock()
 		defer mu.Unlock()
-		answers[status]++
+		responses[status]++
 	}
 	var wg sync.WaitGroup
 	for _, p := range targets {
@@ -60,7 +60,7 @@ func (c crowd) run(ctx context.Context, targets []*process, token string) (answe
 		}
 	}
 	wg.Wait()
-	return answers
+	return responses
 }
 
 // pipeline writes requests ahead on one connection until that ends. The clients of a crowd use 100 addresses.
@@ -76,13 +76,13 @@ func (c crowd) pipeline(ctx context.Context, p *process, token string, client in
 	req := c.make(p)
 	req.Header.Set("Authorization", "Bearer "+token)
 	_ = req.Write(&request)
-	requests, answers := bytes.Repeat(request.Bytes(), c.pipelined), bufio.NewReader(conn)
+	requests, responses := bytes.Repeat(request.Bytes(), c.pipelined), bufio.NewReader(conn)
 	for {
 		if _, err := conn.Write(requests); err != nil {
 			return
 		}
 		for range c.pipelined {
-			resp, err := http.ReadResponse(answers, nil)
+			resp, err := http.ReadResponse(responses, nil)
 			if err != nil {
 				return
 			}
@@ -164,16 +164,16 @@ func (c crowd) attack(t *testing.T) {
 
 	during, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	answers := make(chan map[int]int, 1)
-	go func() { answers <- c.run(during, targets, k.tokens[c.role]) }()
+	responses := make(chan map[int]int, 1)
+	go func() { responses <- c.run(during, targets, k.tokens[c.role]) }()
 	attacked := g.honestly(t, k.tokens["producer"], time.Duration(scale(t, 15, 4))*time.Second)
 	for _, p := range g.nodes {
-		status, answer := p.ask("", "GET", "/readyz", "")
-		require.Equal(t, 200, status, "a probe gets a response, and the node has its lease: %s", answer)
+		status, response := p.ask("", "GET", "/readyz", "")
+		require.Equal(t, 200, status, "a probe gets a response, and the node has its lease: %s", response)
 	}
 	cancel()
 
-	t.Logf("the crowd got %v", <-answers)
+	t.Logf("the crowd got %v", <-responses)
 	t.Logf("normal:   %s", normal)
 	t.Logf("attacked: %s", attacked)
 	require.Less(t, slices.Max(attacked), 2*time.Second)

@@ -22,11 +22,11 @@ import (
 
 // flaky is a slow destination. It rejects a quarter of the events until it is mended, and fails another quarter twice.
 type flaky struct {
-	mended atomic.Bool
-	mu     sync.Mutex
-	tries  map[string]int
-	taken  map[string]int
-	ids    map[string]map[string]bool // webhook and batch id, by event id
+	fixed atomic.Bool
+	mu    sync.Mutex
+	tries map[string]int
+	taken map[string]int
+	ids   map[string]map[string]bool // webhook and batch id, by event id
 }
 
 func (m *flaky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -42,7 +42,7 @@ func (m *flaky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.mu.Unlock()
 	time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond)
 	switch h := xxhash.Sum64String(id) % 4; {
-	case h == 0 && !m.mended.Load():
+	case h == 0 && !m.fixed.Load():
 		w.WriteHeader(410)
 		return
 	case h == 1 && n <= 2:
@@ -119,7 +119,7 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 		owner.start()
 		owner.waitReady(60 * time.Second)
 	}
-	m.mended.Store(true)
+	m.fixed.Store(true)
 	eventually(t, 2*time.Minute, "everything is delivered", func() error {
 		if e := b.ledger(b.c); e.Delivered != uint64(sent) {
 			return fmt.Errorf("%+v of %d", e, sent)
@@ -132,12 +132,12 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	require.Len(t, m.taken, sent)
-	repeats := 0
+	duplicates := 0
 	for id, seen := range m.ids {
 		require.Len(t, seen, 1, "%s was sent under %v", id, seen)
-		repeats += m.taken[id] - 1
+		duplicates += m.taken[id] - 1
 	}
-	t.Logf("%d events, %d dead letters, %d taken more than once", sent, len(letterOf), repeats)
+	t.Logf("%d events, %d dead letters, %d taken more than once", sent, len(letterOf), duplicates)
 }
 
 // Events that miss the receiver count as lost, and none is attempted twice.

@@ -45,12 +45,12 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 		require.NoError(t, err)
 	}
 	repeated := small(&bytes.Buffer{}, 0, 0, 1)
-	status, answer := g.nodes[0].post("/v1/channels/quiet/events", batchType, repeated)
-	require.Equal(t, http.StatusOK, status, answer)
+	status, response := g.nodes[0].post("/v1/channels/quiet/events", batchType, repeated)
+	require.Equal(t, http.StatusOK, status, response)
 
 	const each, writers = 1000, 4
 	var next, done atomic.Int64
-	var refused sync.Map
+	var rejected sync.Map
 	var wg sync.WaitGroup
 	end := time.Now().Add(within)
 	for w := range writers {
@@ -58,8 +58,8 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 		wg.Go(func() {
 			var buf bytes.Buffer
 			for n := next.Add(each); n <= total && time.Now().Before(end); n = next.Add(each) {
-				if status, answer := p.post("/v1/channels/flood/events", batchType, small(&buf, 1, int(n), each)); status != http.StatusOK {
-					refused.Store(status, answer)
+				if status, response := p.post("/v1/channels/flood/events", batchType, small(&buf, 1, int(n), each)); status != http.StatusOK {
+					rejected.Store(status, response)
 				}
 				done.Add(each)
 			}
@@ -67,8 +67,8 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 	}
 	flat := watchMemory(t, g, full, &wg)
 	wg.Wait()
-	refused.Range(func(status, answer any) bool {
-		t.Errorf("a response was %v: %v", status, answer)
+	rejected.Range(func(status, response any) bool {
+		t.Errorf("a response was %v: %v", status, response)
 		return true
 	})
 	flat()
@@ -85,9 +85,9 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 	require.NoError(t, err)
 	if !full { // its id has left the window
 		require.False(t, quiet.Dedup.Shortened)
-		status, answer = g.nodes[1].post("/v1/channels/quiet/events", batchType, repeated)
+		status, response = g.nodes[1].post("/v1/channels/quiet/events", batchType, repeated)
 		require.Equal(t, http.StatusOK, status)
-		require.Contains(t, answer, `"duplicates":1`)
+		require.Contains(t, response, `"duplicates":1`)
 	}
 }
 

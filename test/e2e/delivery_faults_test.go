@@ -311,15 +311,15 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	// The claim allows twice the arrival latency, and a fifth more answer latency. The short form has only a hundred
 	// answers on a busy machine, so its p99 is mostly noise. The floor hides that noise, and is far lower in the full
 	// form.
-	floor, answers := 500*time.Millisecond, 2.0
+	floor, responses := 500*time.Millisecond, 2.0
 	if os.Getenv("PENSTOCK_FULL") == "1" {
-		floor, answers = 50*time.Millisecond, 1.2
+		floor, responses = 50*time.Millisecond, 1.2
 	}
 	check := func(channel string, slow, failing int) {
 		arrivalIll, ackIll := phase(channel, slow, failing)
 		t.Logf("p99 of arrivals %v, beside %d slow and %d failing %v; of responses %v, %v", arrival, slow, failing, arrivalIll, ack, ackIll)
 		require.LessOrEqual(t, arrivalIll, 2*max(arrival, floor), channel)
-		require.LessOrEqual(t, ackIll.Seconds(), answers*max(ack, floor).Seconds(), channel)
+		require.LessOrEqual(t, ackIll.Seconds(), responses*max(ack, floor).Seconds(), channel)
 		l, err := b.c.Ledger(context.Background(), channel)
 		require.NoError(t, err)
 		for i, e := range l.Emitters {

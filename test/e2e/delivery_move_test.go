@@ -31,7 +31,7 @@ func (c *counted) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	time.Sleep(100 * time.Millisecond)
 }
 
-func (c *counted) repeats() (n int, some []string) {
+func (c *counted) duplicates() (n int, some []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, times := range c.taken {
@@ -101,7 +101,7 @@ func TestAPlannedMoveOfAnEmitterRepeatsNothing(t *testing.T) {
 		began := time.Now()
 		do()
 		time.Sleep(time.Second) // the load continues afterwards
-		n, some := dest.repeats()
+		n, some := dest.duplicates()
 		t.Logf("%s: %s", what, time.Since(began).Round(time.Millisecond))
 		require.Zero(t, n, "%s: sent again: %v", what, some)
 	}
@@ -147,7 +147,7 @@ func TestAPlannedMoveOfAnEmitterRepeatsNothing(t *testing.T) {
 	load.Wait()
 	l := waitDelivered(t, g.client(), "orders", time.Minute)
 	checkBalanced(t, l)
-	n, some := dest.repeats()
+	n, some := dest.duplicates()
 	require.Zero(t, n, some)
 	require.Len(t, dest.taken, emitters*sent, "each event at each destination")
 }

@@ -167,7 +167,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	require.EqualValues(t, e.Delivered, len(s.m.taken), "the destination accepted exactly the delivered events, and no dead letter")
 	s.m.mu.Unlock()
 
-	s.m.mended.Store(true)
+	s.m.fixed.Store(true)
 	eventually(t, 2*time.Minute, "everything is delivered", func() error {
 		var ids []string
 		for _, l := range s.look() {
@@ -184,12 +184,12 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	require.Len(t, s.m.taken, s.sent)
-	repeats := 0
+	duplicates := 0
 	for id, seen := range s.m.ids {
 		require.Len(t, seen, 1, "%s was sent under %v", id, seen)
-		repeats += s.m.taken[id] - 1
+		duplicates += s.m.taken[id] - 1
 	}
-	t.Logf("%d events, %d were dead letters, %d taken more than once", s.sent, len(s.letters), repeats)
+	t.Logf("%d events, %d were dead letters, %d taken more than once", s.sent, len(s.letters), duplicates)
 }
 
 // The owner dies before the only attempt, after it, and after the commit of its outcome. No event is attempted

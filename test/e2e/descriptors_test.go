@@ -31,8 +31,8 @@ func TestIdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
 	}
 	const events = 40
 	for i := range events { // a segment holds about 10
-		status, answer := p.post("/v1/channels/c/events", "application/json", fmt.Appendf(nil, "%q", strings.Repeat(fmt.Sprint(i), 50_000)))
-		require.Equal(t, 200, status, answer)
+		status, response := p.post("/v1/channels/c/events", "application/json", fmt.Appendf(nil, "%q", strings.Repeat(fmt.Sprint(i), 50_000)))
+		require.Equal(t, 200, status, response)
 	}
 	eventually(t, 20*time.Second, "everything is delivered", func() error {
 		if files, _ := filepath.Glob(filepath.Join(out, "*.ndjson")); len(files) < events {

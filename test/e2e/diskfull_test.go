@@ -74,7 +74,7 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
-	hook.answer(503)
+	hook.respondWith(503)
 	_, err := c.PutChannel(ctx, "full", channelSpec("full", `"retention":{"keep":"0s"}`,
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
@@ -96,15 +96,15 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	// Every node refuses with the reason, and reports it in readiness and metrics.
 	for _, p := range g.nodes {
 		eventually(t, 20*time.Second, p.id+" returns 507", func() error {
-			status, answer := p.post("/v1/channels/full/events", batchType, batch("full", 1_000_000, 1))
-			if status != http.StatusInsufficientStorage || !strings.Contains(answer, "storage-full") {
-				return fmt.Errorf("%d %s", status, answer)
+			status, response := p.post("/v1/channels/full/events", batchType, batch("full", 1_000_000, 1))
+			if status != http.StatusInsufficientStorage || !strings.Contains(response, "storage-full") {
+				return fmt.Errorf("%d %s", status, response)
 			}
 			return nil
 		})
-		status, answer := p.do(http.MethodGet, "/readyz", "", nil)
+		status, response := p.do(http.MethodGet, "/readyz", "", nil)
 		require.Equal(t, http.StatusServiceUnavailable, status)
-		require.Contains(t, answer, "low-water mark")
+		require.Contains(t, response, "low-water mark")
 		_, metrics := p.do(http.MethodGet, "/metrics", "", nil)
 		require.Contains(t, metrics, "\npenstock_wal_low_water 1\n")
 		p.fill() // also fill the reserve that the node released
@@ -117,7 +117,7 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	}
 	require.EqualValues(t, pending, l.Accepted)
 	// Delivery continues, and its outcomes are committed on full disks.
-	hook.answer(200)
+	hook.respondWith(200)
 	resolved := func() uint64 {
 		l, err := c.Ledger(ctx, "full")
 		require.NoError(t, err)

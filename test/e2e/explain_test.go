@@ -56,7 +56,7 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.NotEmpty(t, d.Next)
 	require.Equal(t, d.BatchID, hook.all()[0].header.Get("Penstock-Compaction-Id"))
 
-	hook.answer(503)
+	hook.respondWith(503)
 	send("waits", "two")
 	d = until("waits", "pending")
 	require.Equal(t, "transient", d.LastClass)
@@ -64,7 +64,7 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.NotEmpty(t, d.NextAttempt)
 	require.NotEmpty(t, d.Owner)
 
-	hook.answer(410)
+	hook.respondWith(410)
 	send("rejected", "three")
 	d = until("rejected", "dead")
 	require.Equal(t, "permanent", d.LastClass)

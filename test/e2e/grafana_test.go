@@ -82,21 +82,21 @@ func highestValue(addr, query string) (float64, error) {
 		return 0, err
 	}
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		Error string
 		Data  struct{ Result []struct{ Value [2]any } }
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(&response); err != nil {
 		return 0, err
 	}
 	var values []float64
-	for _, series := range answer.Data.Result {
+	for _, series := range response.Data.Result {
 		if v, err := strconv.ParseFloat(fmt.Sprint(series.Value[1]), 64); err == nil && !math.IsNaN(v) && !math.IsInf(v, 0) {
 			values = append(values, v)
 		}
 	}
 	if len(values) == 0 {
-		return 0, fmt.Errorf("no data %s", answer.Error)
+		return 0, fmt.Errorf("no data %s", response.Error)
 	}
 	return slices.Max(values), nil
 }

@@ -108,8 +108,8 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 		t.Logf("%s ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", victim.id, took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
 		require.Less(t, took, 10*time.Second)
 		require.Less(t, anon, limit)
-		status, answer := victim.post("/v1/channels/many/events", batchType, small(&bytes.Buffer{}, 9, int(took), 1))
-		require.Equal(t, http.StatusOK, status, answer)
+		status, response := victim.post("/v1/channels/many/events", batchType, small(&bytes.Buffer{}, 9, int(took), 1))
+		require.Equal(t, http.StatusOK, status, response)
 	}
 	waitApplied(t, g)
 }
@@ -143,9 +143,9 @@ func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 		t.Logf("ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
 		require.Less(t, took, 10*time.Second)
 		require.Less(t, anon, int64(1<<30))
-		status, answer := p.do(http.MethodGet, "/v1/channels/kept/events?from=0&limit=1", "", nil)
-		require.Equal(t, http.StatusOK, status, answer)
-		require.Contains(t, answer, `"penstockindex"`)
+		status, response := p.do(http.MethodGet, "/v1/channels/kept/events?from=0&limit=1", "", nil)
+		require.Equal(t, http.StatusOK, status, response)
+		require.Contains(t, response, `"penstockindex"`)
 	}
 }
 

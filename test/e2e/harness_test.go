@@ -378,12 +378,12 @@ func tailOfString(s string) string {
 func freePortBase(t *testing.T) string { return fmt.Sprint(launch.Ports(t, 24)) }
 
 // post sends a raw request to the node, and returns status and body. It fails the test if no answer comes.
-func (p *process) post(path, contentType string, body []byte) (status int, answer string) {
+func (p *process) post(path, contentType string, body []byte) (status int, response string) {
 	p.g.t.Helper()
 	return p.do(http.MethodPost, path, contentType, body)
 }
 
-func (p *process) do(method, path, contentType string, body []byte) (status int, answer string) {
+func (p *process) do(method, path, contentType string, body []byte) (status int, response string) {
 	p.g.t.Helper()
 	req, err := http.NewRequest(method, "http://"+p.http+path, bytes.NewReader(body))
 	require.NoError(p.g.t, err)
@@ -397,7 +397,7 @@ func (p *process) do(method, path, contentType string, body []byte) (status int,
 }
 
 // roundTrip sends a request on a new connection and returns the answer.
-func roundTrip(t *testing.T, req *http.Request) (status int, answer string) {
+func roundTrip(t *testing.T, req *http.Request) (status int, response string) {
 	t.Helper()
 	resp, err := (&http.Client{Timeout: 30 * time.Second}).Do(req)
 	require.NoError(t, err, "%s %s", req.Method, req.URL)

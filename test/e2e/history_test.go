@@ -64,8 +64,8 @@ func TestEveryNodeAnswersWithTheWholeHistoryOrSaysWhatIsMissing(t *testing.T) {
 	}
 	joined.waitReady(time.Minute)
 	eventually(t, time.Minute, "the events are gone", func() error {
-		if status, answer := joined.do(http.MethodGet, "/v1/channels/orders/events?from="+early.Position.String(), "", nil); status != http.StatusGone {
-			return fmt.Errorf("%d %s", status, answer)
+		if status, response := joined.do(http.MethodGet, "/v1/channels/orders/events?from="+early.Position.String(), "", nil); status != http.StatusGone {
+			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})

@@ -73,9 +73,9 @@ func (h honestProducer) send(i int) error {
 		return err
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", req.Host, answer)
+		return fmt.Errorf("%s: %s", req.Host, response)
 	}
 	return err
 }

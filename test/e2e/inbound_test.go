@@ -40,8 +40,8 @@ func TestASignedWebhookGoesThroughAnyNodeToItsDestination(t *testing.T) {
 		req.Header = http.Header{
 			"Content-Type": {"application/json"}, "Webhook-Id": {id}, "Webhook-Timestamp": {fmt.Sprint(now.Unix())}, "Webhook-Signature": {signature},
 		}
-		status, answer := roundTrip(t, req)
-		require.Equal(t, 200, status, answer)
+		status, response := roundTrip(t, req)
+		require.Equal(t, 200, status, response)
 	}
 	ledger := waitDelivered(t, c, "in", time.Minute).Emitters[0]
 	require.Equal(t, []uint64{1, 2}, []uint64{ledger.Delivered, ledger.Poison})

@@ -29,9 +29,9 @@ func (g *group) follow(finding string) []string {
 func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	billing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("ce-type") == "order.refunded" && !mended.Load() {
+		if r.Header.Get("ce-type") == "order.refunded" && !fixed.Load() {
 			http.Error(w, "currency is required", http.StatusUnprocessableEntity)
 		}
 	}))
@@ -55,7 +55,7 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
 	}
 
 	const cause = `.*\n.*422 Unprocessable Entity “currency is required”`
-	refused := g.follow(`orders/billing (?:rejects|has 12 dead letters of) order.refunded` + cause + `.*\n  12 events`)
+	rejected := g.follow(`orders/billing (?:rejects|has 12 dead letters of) order.refunded` + cause + `.*\n  12 events`)
 	parked := g.follow(`keyed/billing has 12 parked keys, all at order.refunded` + cause)
 	down := g.follow(`leads/crm has been down.*\n.*connection refused`)
 	g.run(1, "", "status", "--check")
@@ -63,9 +63,9 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
 	_, warnings := g.run(0, "", "dlq", "replay", "--channel", "keyed", "--wait")
 	require.Regexp(t, `leaves out 12 parked events.*penstock emitter retry keyed/billing\n$`, warnings)
 
-	mended.Store(true)
+	fixed.Store(true)
 	crm.listen()
-	g.run(0, "", refused...)
+	g.run(0, "", rejected...)
 	out, _ := g.run(0, "", append(parked, "--wait=50s")...)
 	require.Contains(t, out, "keyed/billing delivers again")
 	g.run(0, "", append(down, "--wait=50s")...)
@@ -101,10 +101,10 @@ func TestTheDemoFailsAndItsPrintedCommandsMendIt(t *testing.T) {
 	g := &group{t: t, nodes: []*process{{http: guide[1]}}}
 	g.awaitOutput(`orders/billing.* order.refunded\n.*refunds are not enabled`, "status")
 
-	answer, err := http.Post(guide[2], "", nil)
+	response, err := http.Post(guide[2], "", nil)
 	require.NoError(t, err)
-	_, _ = io.Copy(io.Discard, answer.Body)
-	require.NoError(t, answer.Body.Close())
+	_, _ = io.Copy(io.Discard, response.Body)
+	require.NoError(t, response.Body.Close())
 	out, _ := g.run(0, "", strings.Fields(guide[3])...)
 	require.Regexp(t, `PENDING\n\d+ +[1-9]\d* +0 `, out)
 

@@ -25,11 +25,11 @@ import (
 
 // batchRecorder is a destination that remembers the batch id of every event id.
 type batchRecorder struct {
-	mu               sync.Mutex
-	status           int
-	window           string
-	batchOf          map[string]string
-	repeats, changed int
+	mu                  sync.Mutex
+	status              int
+	window              string
+	batchOf             map[string]string
+	duplicates, changed int
 	// From stallAt events on, it records requests but does not answer them, so the next owner must repeat them.
 	stallAt int
 }
@@ -45,7 +45,7 @@ func (d *batchRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d.mu.Lock()
 	for _, e := range events {
 		if before, seen := d.batchOf[e.ID]; seen && before == batch {
-			d.repeats++
+			d.duplicates++
 		} else if seen {
 			d.changed++
 		}
@@ -86,7 +86,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 		}
 		return nil
 	})
-	dest.locked(func() { dest.status, dest.batchOf, dest.repeats = http.StatusOK, map[string]string{}, 0 })
+	dest.locked(func() { dest.status, dest.batchOf, dest.duplicates = http.StatusOK, map[string]string{}, 0 })
 	return dest
 }
 
@@ -167,12 +167,12 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	follow(n, n)
 
 	dest.locked(func() {
-		t.Logf("%d events in %s, %d redelivered", n, time.Since(began).Round(time.Second), dest.repeats)
+		t.Logf("%d events in %s, %d redelivered", n, time.Since(began).Round(time.Second), dest.duplicates)
 		require.Equal(t, n, len(dest.batchOf))
 		for i := range n {
 			require.NotEmpty(t, dest.batchOf[fmt.Sprint("k-", i)], "event %d", i)
 		}
-		require.Positive(t, dest.repeats)
+		require.Positive(t, dest.duplicates)
 		require.Zero(t, dest.changed, "duplicates with another batch id")
 	})
 	g.run(0, "", "job", "show", job.ID, "--wait")
@@ -232,9 +232,9 @@ func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
-	refusing := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(refusing.Close)
-	emitter := webhookEmitter("w", refusing.URL, `"dead_letter":{"max_retries":0}`)
+	rejecting := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(rejecting.Close)
+	emitter := webhookEmitter("w", rejecting.URL, `"dead_letter":{"max_retries":0}`)
 	dir := t.TempDir()
 	other := fileEmitter("other", dir, `"types":["none"]`)
 	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", emitter, other), client.PutOptions{})

@@ -25,7 +25,7 @@ func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
-	hook.answer(503)
+	hook.respondWith(503)
 	_, err := c.PutChannel(ctx, "pending", channelSpec("pending", `"retention":{"keep":"0s"}`,
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"1s","max":"5s"}}`)), client.PutOptions{})
 	require.NoError(t, err)

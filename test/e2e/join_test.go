@@ -22,7 +22,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
-	hook.answer(503)
+	hook.respondWith(503)
 	// One channel drops its events after delivery. The events of the other stay pending.
 	_, err := c.PutChannel(ctx, "flow", channelSpec("flow", `"retention":{"keep":"0s"}`, fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
@@ -64,8 +64,8 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 		if leader == fourth {
 			return nil
 		}
-		status, answer := leader.post("/v1/cluster/transfer", "application/json", []byte(`{"to":"n4"}`))
-		return fmt.Errorf("%d %s", status, answer)
+		status, response := leader.post("/v1/cluster/transfer", "application/json", []byte(`{"to":"n4"}`))
+		return fmt.Errorf("%d %s", status, response)
 	})
 	for range 2 {
 		fourth.snapshot()
@@ -77,7 +77,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	require.EqualValues(t, 1, installs(t, fifth))
 	require.EqualValues(t, 1, installs(t, fourth))
 
-	hook.answer(200)
+	hook.respondWith(200)
 	waitDelivered(t, c, "stuck", 60*time.Second)
 	waitApplied(t, g)
 }
@@ -111,8 +111,8 @@ func (g *group) joinWithin(id string, within time.Duration) *process {
 
 func (p *process) snapshot() {
 	p.g.t.Helper()
-	status, answer := p.post("/v1/cluster/snapshot", "application/json", nil)
-	require.Contains(p.g.t, []int{200, 409}, status, answer)
+	status, response := p.post("/v1/cluster/snapshot", "application/json", nil)
+	require.Contains(p.g.t, []int{200, 409}, status, response)
 }
 
 func requireHolds(t *testing.T, g *group, p *process, want []stored) {
@@ -137,8 +137,8 @@ func TestDeletedStateIsRebuilt(t *testing.T) {
 	_, err := c.PutChannel(ctx, "base", channelSpec("base", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	for i := range 20 {
-		status, answer := g.nodes[0].post(fmt.Sprintf("/v1/channels/base/events?source=s&partition=%d&offset=%d:%d", i%3, i*100, i), batchType, batch("off", i*5, 5))
-		require.Equal(t, 200, status, answer)
+		status, response := g.nodes[0].post(fmt.Sprintf("/v1/channels/base/events?source=s&partition=%d&offset=%d:%d", i%3, i*100, i), batchType, batch("off", i*5, 5))
+		require.Equal(t, 200, status, response)
 	}
 	waitDelivered(t, c, "base", 20*time.Second)
 	waitApplied(t, g)

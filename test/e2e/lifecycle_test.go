@@ -32,8 +32,8 @@ func TestRetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 		leader := g.leader()
 		switch i % 3 {
 		case 0:
-			status, answer := leader.post("/v1/cluster/transfer", "application/json", []byte(`{}`))
-			require.Equal(t, 200, status, answer)
+			status, response := leader.post("/v1/cluster/transfer", "application/json", []byte(`{}`))
+			require.Equal(t, 200, status, response)
 		case 1:
 			leader.signal(syscall.SIGSTOP)
 			time.Sleep(time.Duration(scale(t, 5000, 2000)) * time.Millisecond)
@@ -180,10 +180,10 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 	}
 	require.Equal(t, 0, owner.exit(10*time.Second), "drain deadline plus 2 s: %s", tailOf(owner.logTo, 3000))
 	took := time.Since(start)
-	answer := make([]byte, 4096)
+	response := make([]byte, 4096)
 	upload.SetReadDeadline(time.Now().Add(time.Second))
-	n, _ := upload.Read(answer)
-	require.Contains(t, string(answer[:n]), " 503 ", "the upload got a definite response")
+	n, _ := upload.Read(response)
+	require.Contains(t, string(response[:n]), " 503 ", "the upload got a definite response")
 	owner.start()
 	owner.waitReady(20 * time.Second)
 	return took

@@ -62,10 +62,10 @@ func TestHugeBodiesAreRefusedEarly(t *testing.T) {
 	}
 	n := strings.Count(body.String(), "\n")
 	seen := len(tailAll(t, follower, "big"))
-	status, answer := follower.post("/v1/channels/big/events", "application/x-ndjson", []byte(body.String()))
-	require.Equal(t, 200, status, answer)
+	status, response := follower.post("/v1/channels/big/events", "application/x-ndjson", []byte(body.String()))
+	require.Equal(t, 200, status, response)
 	light.stop()
-	require.Greater(t, light.acks()-alone, light.refused, "the light producer keeps working during the huge uploads")
+	require.Greater(t, light.acks()-alone, light.rejected, "the light producer keeps working during the huge uploads")
 	waitApplied(t, g)
 	require.GreaterOrEqual(t, len(tailAll(t, follower, "big")), seen+n)
 	after, err := leader.client().Cluster(context.Background())
@@ -94,15 +94,15 @@ func postHuge(t *testing.T, p *process, form string, size int64) (time.Duration,
 		length = "Transfer-Encoding: chunked"
 	}
 	fmt.Fprintf(conn, "POST /v1/channels/big/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: %s\r\n%s\r\n\r\n", contentType, length)
-	answered := make(chan int, 1)
+	responded := make(chan int, 1)
 	go func() {
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
-			answered <- 0
+			responded <- 0
 			return
 		}
 		io.Copy(io.Discard, resp.Body)
-		answered <- resp.StatusCode
+		responded <- resp.StatusCode
 	}()
 	var sent int64
 	crossed := time.Now()
@@ -128,7 +128,7 @@ func postHuge(t *testing.T, p *process, form string, size int64) (time.Duration,
 		}
 	}()
 	select {
-	case status := <-answered:
+	case status := <-responded:
 		return time.Since(crossed), status
 	case <-time.After(20 * time.Second):
 		return 20 * time.Second, 0
@@ -148,11 +148,11 @@ func (p *process) rss() int64 {
 
 // light is a producer of 100 small events a second.
 type light struct {
-	done    chan struct{}
-	wg      sync.WaitGroup
-	mu      sync.Mutex
-	took    []time.Duration // of each that was acknowledged
-	refused int
+	done     chan struct{}
+	wg       sync.WaitGroup
+	mu       sync.Mutex
+	took     []time.Duration // of each that was acknowledged
+	rejected int
 }
 
 func startLight(t *testing.T, g *group, channel string) *light {
@@ -173,7 +173,7 @@ func startLight(t *testing.T, g *group, channel string) *light {
 			if err == nil {
 				l.took = append(l.took, time.Since(start))
 			} else {
-				l.refused++
+				l.rejected++
 			}
 			l.mu.Unlock()
 		}
@@ -232,8 +232,8 @@ func TestSeriesAreBoundedByConfiguration(t *testing.T) {
 			fmt.Fprintf(&b, `{"specversion":"1.0","id":"id-%d","source":"/source/%d","type":"type.%d","subject":"key-%d","data":%d}`, i, i, i, i, i)
 		}
 		b.WriteByte(']')
-		status, answer := p.post("/v1/channels/wide/events", batchType, []byte(b.String()))
-		require.Equal(t, 200, status, answer)
+		status, response := p.post("/v1/channels/wide/events", batchType, []byte(b.String()))
+		require.Equal(t, 200, status, response)
 	}
 	for i := range 500 {
 		p.do("GET", fmt.Sprintf("/nowhere/%d", i), "", nil)

@@ -127,7 +127,7 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
-	hook.answer(503)
+	hook.respondWith(503)
 	_, err := c.PutChannel(ctx, "backlog", channelSpec("backlog", `"retention":{"keep":"0s"}`,
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
@@ -144,7 +144,7 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 		p.waitReady(60 * time.Second)
 	}
 	ready := time.Since(began)
-	hook.answer(200)
+	hook.respondWith(200)
 	sendByID(t, c, "backlog", batch("after", 0, 10))
 	var most int64
 	drained := func() error {

@@ -48,8 +48,8 @@ func (p *process) waitUnready(text string) {
 		if _, err := p.client().Cluster(p.g.t.Context()); err != nil {
 			return err
 		}
-		if status, answer := p.do("GET", "/readyz", "", nil); status != http.StatusServiceUnavailable || !strings.Contains(answer, text) {
-			return fmt.Errorf("%d %s", status, answer)
+		if status, response := p.do("GET", "/readyz", "", nil); status != http.StatusServiceUnavailable || !strings.Contains(response, text) {
+			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})

@@ -83,7 +83,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
 	hook := startReceiver(t)
-	hook.answer(503)
+	hook.respondWith(503)
 	ctx := context.Background()
 	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", "", fileEmitter("files", "out", ""),
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"30m","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
@@ -132,7 +132,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 		survivor.cli("join", name, "--voter")
 		p.waitReady(30 * time.Second)
 	}
-	hook.answer(200)
+	hook.respondWith(200)
 	sendByID(t, g.client(), "kept", batch("later", 0, 20))
 	waitDelivered(t, g.client(), "kept", 60*time.Second)
 	checkStored(t, g, "kept", acked)

@@ -112,7 +112,7 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 4})
 	hook := startReceiver(t)
-	hook.answer(200)
+	hook.respondWith(200)
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "b40", channelSpec("b40", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
@@ -180,7 +180,7 @@ func TestARestoredClusterRefusesARemovedNodeUntilItJoins(t *testing.T) {
 		conn, err := net.Dial("tcp", first.raft)
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = conn.Write(stranger{cluster: id, from: from}.header(2, speaksRaft, first.id))
+		_, err = conn.Write(intruder{cluster: id, from: from}.header(2, speaksRaft, first.id))
 		require.NoError(t, err)
 		_, err = io.ReadFull(conn, make([]byte, 48))
 		return err == nil

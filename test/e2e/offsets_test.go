@@ -118,17 +118,17 @@ func TestOffsetsTableLetsASourceResumeWhenTheWholeClusterIsGone(t *testing.T) {
 		channelSpec("numbers", fmt.Sprintf(`"retention":{"keep":"1h"},"sources":[%s]`, block)), client.PutOptions{})
 	require.NoError(t, err)
 	resumed := table.position()
-	repeats := 100 + len(before) - resumed
-	require.Positive(t, repeats)
-	require.Less(t, repeats, len(before))
-	next.await("new records", func(s apitype.Source) bool { return int(s.Accepted) > repeats })
+	duplicates := 100 + len(before) - resumed
+	require.Positive(t, duplicates)
+	require.Less(t, duplicates, len(before))
+	next.await("new records", func(s apitype.Source) bool { return int(s.Accepted) > duplicates })
 	next.run(0, "", "source", "pause", "numbers/in")
 	next.await("the pause", func(s apitype.Source) bool { return s.State == "paused" })
 	after := tailAll(t, next.nodes[0], "numbers")
 	for i, e := range after {
 		require.Equal(t, strconv.Itoa(resumed+1+i), e.id)
 	}
-	t.Logf("%d records before, %d after, %d duplicates under the same ids, no gap; from:\n%s", len(before), len(after), repeats, out)
+	t.Logf("%d records before, %d after, %d duplicates under the same ids, no gap; from:\n%s", len(before), len(after), duplicates, out)
 
 	next.run(1, "", "offsets", "publish", "--all")
 	require.Equal(t, resumed, table.position())
@@ -156,8 +156,8 @@ func TestOffsetsTablePassesToARecoveredClusterButNotToARehearsal(t *testing.T) {
 	runOnBackup(t, backup, "restore", "--from", "-", "--config", restored.config)
 	restored.start()
 	restored.waitReady(time.Minute)
-	_, refusal := restored.g.run(1, "", "offsets", "publish", "--all")
-	require.Contains(t, refusal, "belongs to another cluster")
+	_, rejection := restored.g.run(1, "", "offsets", "publish", "--all")
+	require.Contains(t, rejection, "belongs to another cluster")
 	require.EqualValues(t, 1, restored.metric("penstock_offsets_conflict"))
 	require.Equal(t, 2, table.position())
 
@@ -238,8 +238,8 @@ func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextHolder(t *testing.
 	bucket.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})
-	status, answer := a.post("/v1/channels/orders/events?source=in&partition=p&offset=9:0&timeout=3s", batchType, batch("lost", 0, 1))
-	require.Equal(t, http.StatusGatewayTimeout, status, answer)
+	status, response := a.post("/v1/channels/orders/events?source=in&partition=p&offset=9:0&timeout=3s", batchType, batch("lost", 0, 1))
+	require.Equal(t, http.StatusGatewayTimeout, status, response)
 	a.kill()
 	a.loseDisks()
 	require.Equal(t, 1, table.position(), "the entry was only on the active node's disk")

@@ -56,17 +56,17 @@ func (c ssoCluster) setRoles(p *process, roles string) {
 }
 
 // expect requires a status and returns the body. It retries only 503 and 504, which an election can cause.
-func (p *process) expect(want int, token, method, path, body string) (answer string) {
+func (p *process) expect(want int, token, method, path, body string) (response string) {
 	p.g.t.Helper()
 	var status int
 	eventually(p.g.t, time.Minute, "a response of "+p.id, func() error {
-		if status, answer = p.ask(token, method, path, body); status != want && (status == 503 || status == 504) {
-			return fmt.Errorf("%d %s", status, answer)
+		if status, response = p.ask(token, method, path, body); status != want && (status == 503 || status == 504) {
+			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
-	require.Equal(p.g.t, want, status, "%s %s at %s: %s", method, path, p.id, answer)
-	return answer
+	require.Equal(p.g.t, want, status, "%s %s at %s: %s", method, path, p.id, response)
+	return response
 }
 
 // statusLineFor reads while it writes, because the node answers an oversized header before the header ends.
@@ -122,9 +122,9 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 			restricted = leader
 			c.setRoles(leader, strings.Replace(oidcRoles, "producer:orders", "producer:orders source=shop", 1))
 		}
-		status, answer := c.follower().ask(shop, "POST", ordersEvents, "{}")
-		if status != 403 || !strings.Contains(answer, "on node "+restricted.id) || !strings.Contains(answer, "may only use") {
-			return fmt.Errorf("%d %s", status, answer)
+		status, response := c.follower().ask(shop, "POST", ordersEvents, "{}")
+		if status != 403 || !strings.Contains(response, "on node "+restricted.id) || !strings.Contains(response, "may only use") {
+			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
@@ -177,8 +177,8 @@ func TestOIDCTokenExpiresDuringAWaitingRead(t *testing.T) {
 		ended <- err
 	}()
 	eventually(t, time.Minute, "the cached token expires", func() error {
-		if status, answer := p.ask(token, "GET", ordersEvents, ""); status != 401 {
-			return fmt.Errorf("%d %s", status, answer)
+		if status, response := p.ask(token, "GET", ordersEvents, ""); status != 401 {
+			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})

@@ -37,7 +37,7 @@ func startLongOutage(t *testing.T, settings string, env ...string) *longOutage {
 		nodes: 1, single: true, segmentBytes: "1MiB", snapshotBytes: "2MiB", maxBytes: "32MiB", trailing: 16,
 		env: append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
 	})}
-	o.dead.answer(503)
+	o.dead.respondWith(503)
 	putOrders(t, o.client(), settings, webhookEmitter("dead", o.dead.url(), quickRetries), webhookEmitter("healthy", o.healthy.url(), ""))
 	waitOwned(t, o.client(), "orders")
 	return o
@@ -66,7 +66,7 @@ func (o *longOutage) sendUntil(what string, done func(status int) bool) {
 
 // end brings the destination back, and waits until it has all its events and the node accepts new ones.
 func (o *longOutage) end() apitype.LedgerRow {
-	o.dead.answer(200)
+	o.dead.respondWith(200)
 	o.sendUntil("events are accepted again", func(status int) bool { return status == 200 })
 	waitDelivered(o.t, o.client(), "orders", time.Minute)
 	row := waitRow(o.t, o.client(), "dead", func(r apitype.LedgerRow) bool { return r.Dead == 0 })

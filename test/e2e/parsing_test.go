@@ -27,7 +27,7 @@ func TestLongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
 	hook := startReceiver(t)
-	hook.answer(410)
+	hook.respondWith(410)
 	_, err := c.PutChannel(context.Background(), "long", channelSpec("long", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	follower := g.follower()
@@ -46,13 +46,13 @@ func TestLongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 			want = append(want, line)
 			body.WriteString(line + "\n")
 		}
-		status, answer := follower.post("/v1/channels/long/events?detail=1", "application/x-ndjson", body.Bytes())
+		status, response := follower.post("/v1/channels/long/events?detail=1", "application/x-ndjson", body.Bytes())
 		if size > limit {
-			require.Equal(t, 413, status, answer)
-			require.Contains(t, answer, strconv.Itoa(limit), "the limit is named")
+			require.Equal(t, 413, status, response)
+			require.Contains(t, response, strconv.Itoa(limit), "the limit is named")
 			continue
 		}
-		require.Equal(t, 200, status, answer)
+		require.Equal(t, 200, status, response)
 		waitApplied(t, g)
 		got := tailAll(t, follower, "long")
 		require.Len(t, got, total+5, "the lines after the long one are stored")
@@ -93,14 +93,14 @@ func TestNumbersArriveAsTheyWereSent(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "numbers", channelSpec("numbers", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	data := `{"a":228930314431312345,"b":9007199254740993,"c":-0,"d":1e400,"e":0.1000,"f":1234567890123456789012345678901234567890}`
-	hook.answer(410)
-	status, answer := g.nodes[0].post("/v1/channels/numbers/events", "application/json", []byte(data))
-	require.Equal(t, 200, status, answer)
+	hook.respondWith(410)
+	status, response := g.nodes[0].post("/v1/channels/numbers/events", "application/json", []byte(data))
+	require.Equal(t, 200, status, response)
 	waitDelivered(t, c, "numbers", 10*time.Second)
-	hook.answer(200)
+	hook.respondWith(200)
 	structured := `{"specversion":"1.0","id":"1","source":"/s","type":"t","data":` + data + `}`
-	status, answer = g.nodes[0].post("/v1/channels/numbers/events", "application/cloudevents+json", []byte(structured))
-	require.Equal(t, 200, status, answer)
+	status, response = g.nodes[0].post("/v1/channels/numbers/events", "application/cloudevents+json", []byte(structured))
+	require.Equal(t, 200, status, response)
 	waitDelivered(t, c, "numbers", 10*time.Second)
 	for _, r := range hook.all() {
 		require.Equal(t, data, string(r.body))
@@ -152,14 +152,14 @@ func TestBadUTF8IsRefusedWithItsPosition(t *testing.T) {
 			{"application/x-ndjson", "{\"n\":1}\n" + body + "\n{\"n\":2}\n"},
 		} {
 			before := len(tailAll(t, g.nodes[0], "text"))
-			status, answer := g.nodes[0].post("/v1/channels/text/events", form.contentType, []byte(form.body))
+			status, response := g.nodes[0].post("/v1/channels/text/events", form.contentType, []byte(form.body))
 			if !v.taken {
-				require.Equal(t, 400, status, "%s: %s", name, answer)
-				require.Contains(t, answer, `"byte"`, name)
+				require.Equal(t, 400, status, "%s: %s", name, response)
+				require.Contains(t, response, `"byte"`, name)
 				require.Len(t, tailAll(t, g.nodes[0], "text"), before, "%s: all or nothing", name)
 				continue
 			}
-			require.Equal(t, 200, status, "%s: %s", name, answer)
+			require.Equal(t, 200, status, "%s: %s", name, response)
 			want = append(want, body)
 		}
 	}
@@ -238,19 +238,19 @@ func TestRepeatedKeysAndByteOrderMark(t *testing.T) {
 		return g.nodes[0].post("/v1/channels/twice/events", contentType, []byte(body))
 	}
 	data := `{"a":1,"a":2}`
-	status, answer := post("application/json", data)
-	require.Equal(t, 200, status, answer)
-	status, answer = post("application/cloudevents+json", `{"specversion":"1.0","id":"1","source":"/s","type":"t","id":"2","data":1}`)
-	require.Equal(t, 400, status, answer)
-	require.Contains(t, answer, "id")
-	status, answer = post("application/json", "\xef\xbb\xbf{\"a\":1}")
-	require.Equal(t, 400, status, answer)
-	require.Contains(t, answer, `"byte":0`)
+	status, response := post("application/json", data)
+	require.Equal(t, 200, status, response)
+	status, response = post("application/cloudevents+json", `{"specversion":"1.0","id":"1","source":"/s","type":"t","id":"2","data":1}`)
+	require.Equal(t, 400, status, response)
+	require.Contains(t, response, "id")
+	status, response = post("application/json", "\xef\xbb\xbf{\"a\":1}")
+	require.Equal(t, 400, status, response)
+	require.Contains(t, response, `"byte":0`)
 	for place, body := range map[string]string{`"line":1`: "\xef\xbb\xbf1\n2\n", `"line":2`: "1\n\xef\xbb\xbf2\n"} {
-		status, answer = post("application/x-ndjson", body)
-		require.Equal(t, 400, status, answer)
-		require.Contains(t, answer, place)
-		require.Contains(t, answer, `"byte"`)
+		status, response = post("application/x-ndjson", body)
+		require.Equal(t, 400, status, response)
+		require.Contains(t, response, place)
+		require.Contains(t, response, `"byte"`)
 	}
 
 	// Dedup goes by the pair (source, id), and takes the data as it was written.

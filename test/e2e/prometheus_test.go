@@ -47,8 +47,8 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	binary, upstream := prometheus(t), t.TempDir()
 	g, k := startGuarded(t, options{nodes: 1, single: true, env: counterEnv(t), more: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
-	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1},"filter":"event.id != ''"`)
-	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), refused, `{"name":"jobs","kind":"queue"}`), client.PutOptions{})
+	rejected := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1},"filter":"event.id != ''"`)
+	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), rejected, `{"name":"jobs","kind":"queue"}`), client.PutOptions{})
 	require.NoError(t, err)
 	_, err = c.Send(ctx, "orders", batch("w", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
@@ -117,14 +117,14 @@ func scraped(addr string) (map[string]string, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		Data []struct{ Metric, Type string }
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(&response); err != nil {
 		return nil, err
 	}
 	out := map[string]string{}
-	for _, m := range answer.Data {
+	for _, m := range response.Data {
 		out[m.Metric] = m.Type
 	}
 	return out, nil

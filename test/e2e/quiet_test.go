@@ -73,14 +73,14 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 				wg.Go(func() {
 					for range 50 {
 						for _, path := range reads {
-							if status, answer := p.do("GET", path, "", nil); status != 200 && status != 404 {
-								t.Errorf("GET %s: %d %s", path, status, answer)
+							if status, response := p.do("GET", path, "", nil); status != 200 && status != 404 {
+								t.Errorf("GET %s: %d %s", path, status, response)
 							}
 						}
 					}
 					for _, a := range acts {
-						if status, answer := p.do(a.method, a.path, "application/json", []byte(a.body)); status != a.status {
-							t.Errorf("%s %s: %d %s", a.method, a.path, status, answer)
+						if status, response := p.do(a.method, a.path, "application/json", []byte(a.body)); status != a.status {
+							t.Errorf("%s %s: %d %s", a.method, a.path, status, response)
 						}
 					}
 				})
@@ -96,8 +96,8 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		for range pollers {
 			wg.Go(func() {
 				for i := range polls / pollers {
-					if status, answer := b.nodes[i%len(b.nodes)].do("GET", "/v1/channels/orders/ledger", "", nil); status != 200 {
-						t.Errorf("GET the ledger: %d %s", status, answer)
+					if status, response := b.nodes[i%len(b.nodes)].do("GET", "/v1/channels/orders/ledger", "", nil); status != 200 {
+						t.Errorf("GET the ledger: %d %s", status, response)
 						return
 					}
 				}
@@ -121,17 +121,17 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		ask := func(method, path, body, says string) {
 			wg.Go(func() {
 				began := time.Now()
-				status, answer := b.nodes[0].do(method, path, "application/json", []byte(body))
+				status, response := b.nodes[0].do(method, path, "application/json", []byte(body))
 				if took := time.Since(began); status != 503 || took > 5*time.Second {
-					t.Errorf("%s %s: %d after %s: %s", method, path, status, took, answer)
+					t.Errorf("%s %s: %d after %s: %s", method, path, status, took, response)
 				}
 				if method == "GET" {
-					if status, answer := b.nodes[0].do(method, path+"?stale=1", "", nil); status == 503 {
-						t.Errorf("%s %s?stale=1: %s", method, path, answer)
+					if status, response := b.nodes[0].do(method, path+"?stale=1", "", nil); status == 503 {
+						t.Errorf("%s %s?stale=1: %s", method, path, response)
 					}
 				}
-				if !strings.Contains(answer, says) {
-					t.Errorf("%s %s does not say %q: %s", method, path, says, answer)
+				if !strings.Contains(response, says) {
+					t.Errorf("%s %s does not say %q: %s", method, path, says, response)
 				}
 			})
 		}

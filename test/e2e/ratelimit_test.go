@@ -46,7 +46,7 @@ func deliverBacklog(t *testing.T, events int, delay time.Duration, admits map[st
 
 // awaitAccepted waits until path has accepted n events in the order of their keys. It returns the time from the
 // first to the last, and the refused requests.
-func (g *gateway) awaitAccepted(t *testing.T, path string, n int) (took time.Duration, refused []gatewayRequest) {
+func (g *gateway) awaitAccepted(t *testing.T, path string, n int) (took time.Duration, rejected []gatewayRequest) {
 	t.Helper()
 	for got, gotAt := 0, time.Now(); got < n; {
 		time.Sleep(time.Second)
@@ -55,8 +55,8 @@ func (g *gateway) awaitAccepted(t *testing.T, path string, n int) (took time.Dur
 		}
 		require.Less(t, time.Since(gotAt), time.Minute, "%s stopped at %d of %d events", path, got, n)
 	}
-	accepted := g.answered(path, http.StatusOK)
-	return accepted[len(accepted)-1].at.Sub(accepted[0].at), g.answered(path, http.StatusTooManyRequests)
+	accepted := g.responded(path, http.StatusOK)
+	return accepted[len(accepted)-1].at.Sub(accepted[0].at), g.responded(path, http.StatusTooManyRequests)
 }
 
 // Both emitters run at the same time, so that a busy machine slows them alike.
@@ -73,11 +73,11 @@ func TestRateLimitOfOneTenantDoesNotSlowTheOthers(t *testing.T) {
 		"/limited": func(id int) bool { return id%tenants != limited },
 	})
 	healthy, _ := web.awaitAccepted(t, "/healthy", events)
-	took, refused := web.awaitAccepted(t, "/limited", events-events/tenants)
+	took, rejected := web.awaitAccepted(t, "/limited", events-events/tenants)
 	ratio := took.Seconds() / healthy.Seconds()
-	t.Logf("%.2f times the %s of a healthy destination; %d responses were 429", ratio, healthy, len(refused))
-	require.NotEmpty(t, refused)
-	require.False(t, slices.ContainsFunc(refused, func(q gatewayRequest) bool { return q.id != limited }), "its later events wait")
+	t.Logf("%.2f times the %s of a healthy destination; %d responses were 429", ratio, healthy, len(rejected))
+	require.NotEmpty(t, rejected)
+	require.False(t, slices.ContainsFunc(rejected, func(q gatewayRequest) bool { return q.id != limited }), "its later events wait")
 	if full {
 		require.Less(t, ratio, 1.2)
 	}
@@ -104,8 +104,8 @@ func TestRateLimitOfADestinationIsUsedWithFewRefusals(t *testing.T) {
 	web := deliverBacklog(t, events, 2*time.Millisecond, admits)
 	for path := range admits {
 		t.Run(path[1:], func(t *testing.T) {
-			took, refused := web.awaitAccepted(t, path, events)
-			used, share := float64(events)/took.Seconds()/limit, float64(len(refused))/float64(events+len(refused))
+			took, rejected := web.awaitAccepted(t, path, events)
+			used, share := float64(events)/took.Seconds()/limit, float64(len(rejected))/float64(events+len(rejected))
 			t.Logf("%.1f %% of the limit used, %.2f %% of the responses were 429", 100*used, 100*share)
 			if full {
 				require.Greater(t, used, 0.95)

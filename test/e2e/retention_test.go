@@ -96,8 +96,8 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	stuck, gone := startReceiver(t), startReceiver(t)
-	stuck.answer(503)
-	gone.answer(410)
+	stuck.respondWith(503)
+	gone.respondWith(410)
 	put := func(name, emitters string) {
 		t.Helper()
 		_, err := c.PutChannel(ctx, name, channelSpec(name, `"retention":{"keep":"0s"}`, emitters), client.PutOptions{})
@@ -178,8 +178,8 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	waitApplied(t, g)
 	check()
 
-	stuck.answer(200)
-	gone.answer(200)
+	stuck.respondWith(200)
+	gone.respondWith(200)
 	waitDelivered(t, c, "stuck", 60*time.Second)
 	res, err := c.Replay(ctx, apitype.ActionRequest{IDs: letters, Reason: "fixed"})
 	require.NoError(t, err, "%+v", res)
@@ -205,8 +205,8 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	}
 	// The events are no longer needed, so the log and the state drop them.
 	eventually(t, 30*time.Second, "nothing is carried any more", func() error {
-		_, answer := g.leader().do("GET", "/metrics", "", nil)
-		if !strings.Contains(answer, "\npenstock_retention_carried_events 0\n") {
+		_, response := g.leader().do("GET", "/metrics", "", nil)
+		if !strings.Contains(response, "\npenstock_retention_carried_events 0\n") {
 			return fmt.Errorf("still carried")
 		}
 		return nil
@@ -223,7 +223,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
-	hook.answer(503)
+	hook.respondWith(503)
 	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", `"retention":{"keep":"24h"}`, ""), client.PutOptions{})
 	require.NoError(t, err)
 	_, err = c.PutChannel(ctx, "stuck", channelSpec("stuck", `"retention":{"max_unresolved":"1GiB"}`, webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
@@ -237,24 +237,24 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 		return fmt.Appendf(nil, `{"specversion":"1.0","id":"big-%d","source":"/e2e","type":"t","data":%q}`, n, base64.StdEncoding.EncodeToString(raw))
 	}
 	// Send more retained events than the log may hold, slowly enough for the log to drop the old ones.
-	total, sent, refused := scale(t, 400, 96)*mib, 0, 0
+	total, sent, rejected := scale(t, 400, 96)*mib, 0, 0
 	for n := 0; sent < total; n++ {
 		body := event(n)
-		status, answer := g.nodes[n%3].post("/v1/channels/kept/events", "application/cloudevents+json", body)
+		status, response := g.nodes[n%3].post("/v1/channels/kept/events", "application/cloudevents+json", body)
 		switch status {
 		case 200:
 			sent += len(body)
 		case 429, 507:
-			refused++
+			rejected++
 			time.Sleep(100 * time.Millisecond)
 		case 503, 504: // no leader for a moment; the id is the same when it is sent again
 			time.Sleep(100 * time.Millisecond)
 			n--
 		default:
-			require.FailNow(t, "kept event", "%d %s", status, answer)
+			require.FailNow(t, "kept event", "%d %s", status, response)
 		}
 	}
-	t.Logf("%d MiB of kept events, %d rejections", sent/mib, refused)
+	t.Logf("%d MiB of kept events, %d rejections", sent/mib, rejected)
 	for _, p := range g.nodes {
 		require.Less(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.id)
 	}
@@ -266,26 +266,26 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 	eventually(t, 120*time.Second, "a rejection", func() error {
 		for {
 			n := 10_000 + len(acked)
-			switch status, answer := g.nodes[n%3].post("/v1/channels/stuck/events", "application/cloudevents+json", event(n)); status {
+			switch status, response := g.nodes[n%3].post("/v1/channels/stuck/events", "application/cloudevents+json", event(n)); status {
 			case 200:
 				acked[fmt.Sprintf("big-%d", n)] = true
 			case 429:
-				require.Contains(t, answer, "wal.max_bytes")
+				require.Contains(t, response, "wal.max_bytes")
 				return nil
 			default:
-				return fmt.Errorf("%d %s", status, answer)
+				return fmt.Errorf("%d %s", status, response)
 			}
 		}
 	})
 	for _, p := range g.nodes {
 		require.Less(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.id)
 	}
-	hook.answer(200)
+	hook.respondWith(200)
 	waitDelivered(t, c, "stuck", 120*time.Second)
 	eventually(t, 60*time.Second, "events are taken again", func() error {
 		for i, p := range g.nodes {
-			if status, answer := p.post("/v1/channels/kept/events", "application/cloudevents+json", event(20_000+i)); status != 200 {
-				return fmt.Errorf("%d %s", status, answer)
+			if status, response := p.post("/v1/channels/kept/events", "application/cloudevents+json", event(20_000+i)); status != 200 {
+				return fmt.Errorf("%d %s", status, response)
 			}
 		}
 		return nil

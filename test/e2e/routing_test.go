@@ -151,7 +151,7 @@ func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 	c, node, hooks := g.client(), g.nodes[0], []*receiver{startReceiver(t), startReceiver(t)}
 	var emitters []string
 	for i, hook := range hooks {
-		hook.answer(503)
+		hook.respondWith(503)
 		emitters = append(emitters, webhookEmitter(fmt.Sprint("e", i), hook.url(),
 			fmt.Sprintf(`"filter":"event.id.endsWith('50')","batch":{"events":%d,"linger":"5s"},%s`, 1+i*299, quickRetries)))
 	}
@@ -168,7 +168,7 @@ func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 	node.kill() // the next owner has no event in memory
 	node.start()
 	for _, hook := range hooks {
-		hook.answer(200)
+		hook.respondWith(200)
 	}
 	waitDelivered(t, c, "orders", time.Minute)
 	for _, hook := range hooks {

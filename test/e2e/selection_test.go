@@ -71,7 +71,7 @@ func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 func TestAnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
 	t.Parallel()
 	c, broken, other := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t), startReceiver(t)
-	broken.answer(400)
+	broken.respondWith(400)
 	all := webhookEmitter("all", broken.url(), `"batch":{"events":2}`)
 	putOrders(t, c, "", all)
 	sendByID(t, c, "orders", cloudEvents(`"id":"a","data":{"tenant":"acme"}`, `"id":"g","data":{"tenant":"globex"}`))
@@ -138,8 +138,8 @@ func TestEverythingSeesTheFieldsOfAForm(t *testing.T) {
 		req, err := http.NewRequest(http.MethodPost, "http://"+g.nodes[0].http+"/v1/channels/orders/inbound", strings.NewReader(body))
 		require.NoError(t, err)
 		req.Header = http.Header{"Content-Type": {contentType}, "X-Slack-Request-Timestamp": {now}, "X-Slack-Signature": {fmt.Sprintf("v0=%x", mac.Sum(nil))}}
-		status, answer := roundTrip(t, req)
-		require.Equal(t, 200, status, answer)
+		status, response := roundTrip(t, req)
+		require.Equal(t, 200, status, response)
 	}
 	require.EqualValues(t, 2, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
 	require.Contains(t, []string{"t0", "t1"}, hook.all()[0].header.Get("Ce-Partitionkey"))

@@ -59,9 +59,9 @@ func poisonBatch(first, n int) []byte {
 // honest sends one request of the honest channel, and requires that no limit refuses it.
 func (n *neighbours) honest(body []byte) {
 	for {
-		status, answer := n.nodes[n.sent%len(n.nodes)].post("/v1/channels/honest/events", batchType, body)
+		status, response := n.nodes[n.sent%len(n.nodes)].post("/v1/channels/honest/events", batchType, body)
 		if status != 503 && status != 504 { // an election on a busy machine; the ids stay the same
-			require.Equal(n.t, 200, status, answer)
+			require.Equal(n.t, 200, status, response)
 			return
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -74,16 +74,16 @@ func (n *neighbours) valid(size int) {
 }
 
 // attack sends evil's requests, with an honest one after each, until done returns true for an answer.
-func (n *neighbours) attack(what string, within time.Duration, body func(i int) []byte, done func(status int, answer string) bool) {
+func (n *neighbours) attack(what string, within time.Duration, body func(i int) []byte, done func(status int, response string) bool) {
 	i := 0
 	eventually(n.t, within, what, func() error {
 		i++
-		status, answer := n.nodes[i%len(n.nodes)].post(evilPath, batchType, body(i))
+		status, response := n.nodes[i%len(n.nodes)].post(evilPath, batchType, body(i))
 		n.valid(16)
-		if done(status, answer) {
+		if done(status, response) {
 			return nil
 		}
-		return fmt.Errorf("request %d: %d %s", i, status, answer)
+		return fmt.Errorf("request %d: %d %s", i, status, response)
 	})
 }
 
@@ -117,12 +117,12 @@ func TestAHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
 	size := min(most/40, 10_000)
 	n := startNeighbours(t, options{env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}}, nowhere(8)...)
 	idle := n.nodes[0].rss()
-	n.attack("poison is rejected", time.Duration(scale(t, 900, 20))*time.Second, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, answer string) bool {
-		return status == 429 && strings.Contains(answer, "dead_letter.max_open") &&
+	n.attack("poison is rejected", time.Duration(scale(t, 900, 20))*time.Second, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, response string) bool {
+		return status == 429 && strings.Contains(response, "dead_letter.max_open") &&
 			n.nodes[0].metric("penstock_fsm_poison_deliveries") > 0.8*float64(most)
 	})
-	status, answer := n.nodes[0].post(evilPath, batchType, noisyBatch(0, 1, 16))
-	require.Equal(t, 200, status, "a valid event: %s", answer)
+	status, response := n.nodes[0].post(evilPath, batchType, noisyBatch(0, 1, 16))
+	require.Equal(t, 200, status, "a valid event: %s", response)
 	n.unharmed()
 	for _, p := range n.nodes {
 		open := p.metric("penstock_fsm_poison_deliveries")
@@ -138,9 +138,9 @@ func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", maxBytes: "48MiB", trailing: 16}, nowhere(1)...)
-	n.attack("the backlog is rejected", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, answer string) bool {
-		require.NotEqual(t, 507, status, answer)
-		return status == 429 && strings.Contains(answer, "quota of the log")
+	n.attack("the backlog is rejected", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, response string) bool {
+		require.NotEqual(t, 507, status, response)
+		return status == 429 && strings.Contains(response, "quota of the log")
 	})
 	held := func() float64 { return n.nodes[0].metric("penstock_retention_pinned_ratio") / 2 } // a share is half of this log
 	for range scale(t, 20, 1) {
@@ -167,11 +167,11 @@ func TestOperatorsFillOnlyTheirShareOfTheAuditTrail(t *testing.T) {
 	})
 	putOrders(t, g.client(), knownSchemas, nowhere(1)...)
 	waitOwned(t, g.client(), "orders")
-	status, answer := g.nodes[0].post("/v1/channels/orders/events", batchType, poisonBatch(0, 1))
-	require.Equal(t, 200, status, answer)
+	status, response := g.nodes[0].post("/v1/channels/orders/events", batchType, poisonBatch(0, 1))
+	require.Equal(t, 200, status, response)
 	waitRow(t, g.client(), "e0", func(r apitype.LedgerRow) bool { return r.Poison == 1 })
-	_, answer = g.leader().do("GET", "/v1/dlq", "", nil)
-	id := regexp.MustCompile(`"id": ?("[0-9a-f]{32}")`).FindStringSubmatch(answer)[1]
+	_, response = g.leader().do("GET", "/v1/dlq", "", nil)
+	id := regexp.MustCompile(`"id": ?("[0-9a-f]{32}")`).FindStringSubmatch(response)[1]
 	as := func(name, method, path string, body []byte) (int, string) {
 		req, err := http.NewRequest(method, "http://"+g.nodes[0].http+path, bytes.NewReader(body))
 		require.NoError(t, err)
@@ -183,15 +183,15 @@ func TestOperatorsFillOnlyTheirShareOfTheAuditTrail(t *testing.T) {
 	replay := fmt.Appendf(nil, `{"reason":%q,"ids":[%s%s]}`, strings.Repeat("x", 1000), id, strings.Repeat(`,"`+strings.Repeat("f", 64)+`"`, 49))
 	for _, name := range []string{"eve", "mallory"} {
 		for status = 0; status != 429; {
-			status, answer = as(name, "POST", "/v1/dlq/replay", replay)
-			require.NotEqual(t, 400, status, answer)
+			status, response = as(name, "POST", "/v1/dlq/replay", replay)
+			require.NotEqual(t, 400, status, response)
 		}
-		require.Contains(t, answer, "the account of "+name+" has reached its quota of the audit trail")
+		require.Contains(t, response, "the account of "+name+" has reached its quota of the audit trail")
 	}
-	status, answer = as("ada", "POST", "/v1/emitters/orders/e0/pause", []byte(`{}`))
-	require.Equal(t, 200, status, answer)
+	status, response = as("ada", "POST", "/v1/emitters/orders/e0/pause", []byte(`{}`))
+	require.Equal(t, 200, status, response)
 	for i := range 50 {
-		status, answer = as("admin", "PUT", fmt.Sprint("/v1/channels/c", i), channelSpec(fmt.Sprint("c", i), ""))
-		require.Less(t, status, 300, answer)
+		status, response = as("admin", "PUT", fmt.Sprint("/v1/channels/c", i), channelSpec(fmt.Sprint("c", i), ""))
+		require.Less(t, status, 300, response)
 	}
 }

@@ -28,7 +28,7 @@ import (
 
 // stranger is an attacker who reaches the node ports. It knows the cluster's id, its name and every format, but has no
 // key. It also claims version 1, in the hope that this needs no key.
-type stranger struct {
+type intruder struct {
 	cluster []byte
 	name    string
 	from    string // the node id that it claims
@@ -43,7 +43,7 @@ const (
 	gossips      = 4
 )
 
-func (s stranger) header(version, kind byte, to string) []byte {
+func (s intruder) header(version, kind byte, to string) []byte {
 	b := append([]byte("PSTK"), version, kind, 0, 0)
 	b = append(append(b, s.cluster...), byte(len(s.from)), byte(len(to)))
 	names := []byte(s.from + to)
@@ -56,7 +56,7 @@ func (s stranger) header(version, kind byte, to string) []byte {
 }
 
 // say opens a connection, sends a forged proof, and then sends the message. It returns any answer within two seconds.
-func (s stranger) say(addr string, version, kind byte, to string, message []byte) []byte {
+func (s intruder) say(addr string, version, kind byte, to string, message []byte) []byte {
 	conn, err := net.DialTimeout("tcp", addr, 3*time.Second)
 	if err != nil {
 		return nil
@@ -72,8 +72,8 @@ func (s stranger) say(addr string, version, kind byte, to string, message []byte
 		conn.Write(greeting[16:]) // the node's own proof, sent back
 	}
 	conn.Write(message)
-	answer, _ := io.ReadAll(io.LimitReader(conn, 1<<20))
-	return answer
+	response, _ := io.ReadAll(io.LimitReader(conn, 1<<20))
+	return response
 }
 
 func sized(b []byte) []byte {
@@ -88,7 +88,7 @@ func request(method string, body []byte) []byte {
 }
 
 // knownToAll starts three nodes with a payload that only a consumer may read. Its stranger has a viewer's knowledge.
-func knownToAll(t *testing.T) (*group, stranger) {
+func knownToAll(t *testing.T) (*group, intruder) {
 	g, k := startGuarded(t, options{}, oneOfEach)
 	_, err := g.leader().clientAs(k.tokens["admin"]).PutChannel(context.Background(), "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func knownToAll(t *testing.T) (*group, stranger) {
 	c := clusterOf(t, g.nodes[0])
 	id, err := hex.DecodeString(c.ClusterID)
 	require.NoError(t, err)
-	return g, stranger{cluster: id, name: c.Cluster, from: "n9"}
+	return g, intruder{cluster: id, name: c.Cluster, from: "n9"}
 }
 
 // unharmed requires that every process runs, that the leader is unchanged, and that each node accepts events.
@@ -128,9 +128,9 @@ func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 		read = endian.LittleEndian.AppendUint64(read, n)
 	}
 	for _, version := range versions {
-		answer := s.say(leader.raft, version, peerRequests, leader.id, request("cluster.log-read", read))
-		require.NotContains(t, string(answer), "4111", "version %d", version)
-		require.Empty(t, answer, "version %d", version)
+		response := s.say(leader.raft, version, peerRequests, leader.id, request("cluster.log-read", read))
+		require.NotContains(t, string(response), "4111", "version %d", version)
+		require.Empty(t, response, "version %d", version)
 		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", append([]byte{4, 1, 6}, "orders\x01"...))) // deletes the channel
 		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", []byte{200, 1}))                           // an unknown command
 	}
@@ -175,7 +175,7 @@ func TestAStrangerOnTheGossipPortStopsNoNode(t *testing.T) {
 }
 
 // impersonate sends a hello in a victim's name that claims many restarts. It takes the details from an answer.
-func (s stranger) impersonate(p, victim *process, version byte) {
+func (s intruder) impersonate(p, victim *process, version byte) {
 	type info struct {
 		ID          string `json:"id"`
 		Directory   string `json:"directory"`
@@ -185,10 +185,10 @@ func (s stranger) impersonate(p, victim *process, version byte) {
 	hello := func(self info) (told []info) {
 		s.from = self.ID // a node drops a hello whose header names another sender
 		body, _ := json.Marshal(map[string]any{"self": self, "cluster_name": s.name, "cluster_id": hex.EncodeToString(s.cluster), "boot": strings.Repeat("11", 16)})
-		answer := s.say(p.gossip, version, saysHello, "", sized(body))
+		response := s.say(p.gossip, version, saysHello, "", sized(body))
 		var h struct{ Peers []info }
-		if len(answer) > 4 {
-			_ = json.Unmarshal(answer[4:], &h)
+		if len(response) > 4 {
+			_ = json.Unmarshal(response[4:], &h)
 		}
 		return h.Peers
 	}
@@ -252,7 +252,7 @@ func TestAStrangerKeepsNoRestartedNodeOut(t *testing.T) {
 }
 
 // occupy opens about 2000 connections a second. Each sends a public header, announces a message, and falls silent.
-func (s stranger) occupy(ctx context.Context, addr string, kind byte, to string) {
+func (s intruder) occupy(ctx context.Context, addr string, kind byte, to string) {
 	open := make(chan net.Conn, 1500)
 	defer func() {
 		close(open)

@@ -105,8 +105,8 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 	}
 	for i := range 5 {
 		start := time.Now()
-		status, answer := survivor.post("/v1/channels/quiet/events?timeout=2s", batchType, batch("none", i, 1))
-		require.Contains(t, []int{503, 504}, status, "no quorum, no 2xx: %s", answer)
+		status, response := survivor.post("/v1/channels/quiet/events?timeout=2s", batchType, batch("none", i, 1))
+		require.Contains(t, []int{503, 504}, status, "no quorum, no 2xx: %s", response)
 		require.Less(t, time.Since(start), 4*time.Second, "a response within the deadline")
 	}
 	require.Error(t, survivor.client().Ready(context.Background()), "not ready without a quorum")

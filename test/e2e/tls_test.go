@@ -74,7 +74,7 @@ type tlsLoad struct {
 }
 
 // startTLSLoad fails the test at the first error, unless mayRepeat allows the request to be sent again.
-func startTLSLoad(g *group, mayRepeat func(error) bool) *tlsLoad {
+func startTLSLoad(g *group, mayDuplicate func(error) bool) *tlsLoad {
 	_, err := g.client().PutChannel(g.t.Context(), "orders",
 		[]byte(`{"name":"orders","semantics":"at-least-once","order":"none"}`), client.PutOptions{})
 	require.NoError(g.t, err)
@@ -91,7 +91,7 @@ func startTLSLoad(g *group, mayRepeat func(error) bool) *tlsLoad {
 				switch _, err := l.clients[i].Load().Send(g.t.Context(), "orders", body, batchType, client.SendOptions{}); {
 				case err == nil:
 					l.batches[i].Add(1)
-				case mayRepeat(err):
+				case mayDuplicate(err):
 					time.Sleep(20 * time.Millisecond)
 				default:
 					g.t.Errorf("a request to %s failed: %v", p.id, err)
@@ -229,8 +229,8 @@ func TestTwoRollingRestartsTurnAPlainClusterToTLSUnderLoad(t *testing.T) {
 	roll("require")
 	load.check()
 
-	_, refusal := g.run(1, "", "cluster", "status")
-	require.Contains(t, refusal, "This port requires TLS")
+	_, rejection := g.run(1, "", "cluster", "status")
+	require.Contains(t, rejection, "This port requires TLS")
 	g.run(0, "", "bench", "ingest", "--events", "100", "--ca", pki.Cert("ca"))
 
 	// curl stands for clients with another TLS library. It offers HTTP/2.

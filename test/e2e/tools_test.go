@@ -120,8 +120,8 @@ func TestAlertmanagerSendsEachAlertAsOneEvent(t *testing.T) {
 		req, err := http.NewRequest(http.MethodPost, "http://"+address+"/api/v2/alerts", strings.NewReader(alerts))
 		require.NoError(t, err)
 		req.Header.Set("Content-Type", "application/json")
-		status, answer := roundTrip(t, req)
-		require.Equal(t, 200, status, answer)
+		status, response := roundTrip(t, req)
+		require.Equal(t, 200, status, response)
 	}
 	fire(`[{"labels":{"alertname":"DiskFull"}},{"labels":{"alertname":"NodeDown"}}]`)
 	require.Len(t, n.events(2), 2)

@@ -124,11 +124,11 @@ func TestOneTraceLeadsFromAProducerToAReceiverAcrossARetryAndAFailover(t *testin
 	exporter, err := otlptracehttp.New(t.Context(), otlptracehttp.WithEndpointURL("http://"+collector.http+"/v1/traces"))
 	require.NoError(t, err)
 	tracer, w3c := sdk.NewTracerProvider(sdk.WithSyncer(exporter)).Tracer("shop"), propagation.TraceContext{}
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, span := tracer.Start(w3c.Extract(r.Context(), propagation.HeaderCarrier(r.Header)), "receiver")
 		defer span.End()
-		if !mended.Load() {
+		if !fixed.Load() {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
@@ -179,7 +179,7 @@ func TestOneTraceLeadsFromAProducerToAReceiverAcrossARetryAndAFailover(t *testin
 	await(1, "checkout > ingest orders on n1 > commit orders on n1", "")
 	owner := await(2, "checkout > deliver orders on ", " got 503 > receiver")
 	g.byID(owner).kill()
-	mended.Store(true)
+	fixed.Store(true)
 	require.NotEqual(t, owner, await(1, "checkout > deliver orders on ", " got 200 > receiver"))
 	t.Logf("the trace:\n%s", strings.Join(paths, "\n"))
 }

@@ -86,8 +86,8 @@ func TestEachWayInMakesSpansButAStrangerMakesNone(t *testing.T) {
 		req.Header = header
 		header.Set("Content-Type", "application/json")
 		header.Set("Traceparent", "00-"+traceOf(trace)+"-b7ad6b7169203331-01")
-		status, answer := roundTrip(t, req)
-		require.Equal(t, want, status, answer)
+		status, response := roundTrip(t, req)
+		require.Equal(t, want, status, response)
 	}
 	signer, err := standardwebhooks.NewWebhook(secret)
 	require.NoError(t, err)
@@ -109,7 +109,7 @@ func TestEachWayInMakesSpansButAStrangerMakesNone(t *testing.T) {
 	explained, _ := g.run(0, "", "--token-file", tokenFile, "explain", "m1")
 	require.Contains(t, explained, traceOf(2))
 
-	to.answer(http.StatusBadRequest)
+	to.respondWith(http.StatusBadRequest)
 	post("events", 3, 200, producer)
 	var letters []apitype.DeadLetter
 	eventually(t, time.Minute, "a dead letter", func() (err error) {
@@ -118,7 +118,7 @@ func TestEachWayInMakesSpansButAStrangerMakesNone(t *testing.T) {
 		}
 		return err
 	})
-	to.answer(http.StatusOK)
+	to.respondWith(http.StatusOK)
 	_, err = c.Replay(t.Context(), apitype.ActionRequest{IDs: []string{letters[0].ID}})
 	require.NoError(t, err)
 	collector.await(t, traceOf(3), "commit orders", "deliver orders", "ingest orders", "replay orders")

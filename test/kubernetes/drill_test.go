@@ -72,7 +72,7 @@ func TestDrillFailsIfAVolumeDisappearsWithItsPod(t *testing.T) {
 type tunneled struct {
 	*processes
 	silent net.Listener // takes connections, and passes nothing
-	mends  bool
+	fixes  bool
 	broken sync.Map // by pod
 }
 
@@ -89,7 +89,7 @@ func (p *tunneled) Address(ctx context.Context, pod string) (string, error) {
 }
 
 func (p *tunneled) Abandon(pod, _ string) {
-	if p.mends {
+	if p.fixes {
 		p.broken.Delete(pod)
 	}
 }
@@ -112,7 +112,7 @@ func TestABrokenTunnelIsReplacedOrProvesNothing(t *testing.T) {
 			cancel()
 		}
 	}
-	report = drill.Run(ctx, &tunneled{processes: newProcesses(t), silent: silent, mends: true}, cfg)
+	report = drill.Run(ctx, &tunneled{processes: newProcesses(t), silent: silent, fixes: true}, cfg)
 	require.Equal(t, drill.Pass, report.Steps[1].Verdict, report)
 }
 

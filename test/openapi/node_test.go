@@ -111,12 +111,12 @@ func (n *node) call(method, path, body string, header ...string) string {
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	require.NoError(n.t, err)
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
 	require.NoError(n.t, err)
-	require.Less(n.t, answer.StatusCode, 300, "%s %s: %s", method, path, text)
+	require.Less(n.t, response.StatusCode, 300, "%s %s: %s", method, path, text)
 	return string(text)
 }
 

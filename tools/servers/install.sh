@@ -31,7 +31,7 @@ declare -A versions=(
 	[kubernetes-1.30]=1.30.3
 )
 
-# PostgreSQL refuses to run as root, and its own user may be unable to enter root's clone.
+# PostgreSQL will not run as root, and its own user may be unable to enter root's clone.
 if [ "$(id -u)" = 0 ]; then store=/opt/penstock-test-servers; else store=$PWD/bin/store; fi
 
 need() {
@@ -61,7 +61,7 @@ from_debian() {
 	(cd "$dir" && apt-get download -q "$@" >/dev/null && for package in *.deb; do dpkg -x "$package" .; done && rm ./*.deb)
 }
 
-# gocloud_suite builds the conformance tests of gocloud.dev for SQS. They normally play recorded answers. This build takes its
+# gocloud_suite builds the conformance tests of gocloud.dev for SQS. They normally play recorded responses. This build takes its
 # endpoint from the environment. It shares Penstock's go.mod, so that most of its packages are compiled already.
 gocloud_suite() {
 	local from

@@ -17,7 +17,7 @@ func (b *Bucket) PutAudit(ctx context.Context, last uint64, lines []byte) error 
 	if _, err := b.put(ctx, fmt.Sprintf(auditKey, last), lines, Absent); !errors.Is(err, ErrCondition) {
 		return err
 	}
-	return nil // a former holder has stored them
+	return nil // a former active node has stored them
 }
 
 // LastAudit returns the number of the last stored audit record, or 0.

@@ -27,18 +27,18 @@ const (
 	firstPause, longestPause = 20 * time.Millisecond, 500 * time.Millisecond
 )
 
-// Bucket sends requests to a Store, and repeats each one until it has a definite answer or its context ends.
+// Bucket sends requests to a Store, and retries each one until it has a definite response or its context ends.
 // It is safe for concurrent use.
 type Bucket struct {
 	store    Store
 	metrics  *Metrics
 	logger   *slog.Logger
 	warnings rate.Sometimes
-	// probing makes ErrRefused final. Later it counts as an outage, because credentials get renewed.
+	// probing makes ErrRejected final. Later it counts as an outage, because credentials get renewed.
 	probing bool
 }
 
-// Open checks that the store honours conditional writes, and returns ErrUnsuited or ErrRefused otherwise. It
+// Open checks that the store honours conditional writes, and returns ErrUnsuited or ErrRejected otherwise. It
 // waits for an unreachable store until ctx ends. For the log of another version it returns ErrTooNew or
 // formats.ErrTooOld, and writes nothing.
 func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logger) (*Bucket, error) {
@@ -91,7 +91,7 @@ func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error)
 	return moved, err
 }
 
-// retry repeats a request that uploads size bytes.
+// retry sends and retries a request that uploads size bytes.
 func (b *Bucket) retry(ctx context.Context, method, key string, size int, try attempt) error {
 	perSecond := uploadRate
 	for pause, timeout := firstPause, firstTimeout; ctx.Err() == nil; pause, timeout = min(2*pause, longestPause), laterTimeout {
@@ -126,7 +126,7 @@ func (b *Bucket) get(ctx context.Context, key string) (data []byte, version stri
 }
 
 // put returns ErrCondition only if the object is missing or has other bytes. A failed condition alone proves
-// nothing, because an earlier attempt may have succeeded and lost its answer. No two writers send the same bytes.
+// nothing, because an earlier attempt may have succeeded and lost its response. No two writers send the same bytes.
 func (b *Bucket) put(ctx context.Context, key string, data []byte, ifVersion string) (version string, err error) {
 	failed := b.retry(ctx, methodPut, key, len(data), func(ctx context.Context, _ func()) (int, error) {
 		version, err = b.store.Put(ctx, key, data, ifVersion)

@@ -13,12 +13,12 @@ import (
 
 func TestAHungReadDoesNotHoldUpATakeOver(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		holder, standby := newHolder(t, o), newProcess(t, o)
-		holder.write(1)
-		holder.Close()
+		active, standby := newActiveNode(t, o), newProcess(t, o)
+		active.write(1)
+		active.Close()
 		hung := false
 		standby.store.set(func(method, key string) fault {
-			if key == logKey(holder.Durable().Number) && !hung {
+			if key == logKey(active.Durable().Number) && !hung {
 				hung = true
 				return fault{delay: time.Hour}
 			}
@@ -60,13 +60,13 @@ func TestPacksPassASlowLink(t *testing.T) {
 			simulate(t, func(t *testing.T, o *objects) {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 				defer cancel()
-				holder, successor := newProcess(t, o), newProcess(t, o)
-				b := []*process{holder, successor}[slow].follower.bucket
+				active, successor := newProcess(t, o), newProcess(t, o)
+				b := []*process{active, successor}[slow].follower.bucket
 				b.store = slowLink{b.store}
-				require.NoError(t, holder.takeOver(ctx))
-				require.NoError(t, holder.WaitDurable(holder.add(objectBytes), nil))
-				require.NoError(t, holder.collect(ctx, 0))
-				holder.Close()
+				require.NoError(t, active.takeOver(ctx))
+				require.NoError(t, active.WaitDurable(active.add(objectBytes), nil))
+				require.NoError(t, active.collect(ctx, 0))
+				active.Close()
 				require.NoError(t, successor.takeOver(ctx))
 				require.Len(t, successor.entries, 1)
 			})
@@ -75,19 +75,19 @@ func TestPacksPassASlowLink(t *testing.T) {
 }
 
 func TestEachMissingPermissionStopsTheStart(t *testing.T) {
-	for left, refused := 0, true; refused; left++ {
+	for left, rejected := 0, true; rejected; left++ {
 		simulate(t, func(t *testing.T, o *objects) {
 			store, requests := o.connect(), 0
-			refused = false
+			rejected = false
 			store.set(func(method, key string) fault {
 				if requests++; requests != left+1 {
 					return healthy(method, key)
 				}
-				refused = true
-				return fault{refusal: ErrRejected}
+				rejected = true
+				return fault{rejection: ErrRejected}
 			})
 			_, err := Open(t.Context(), store, NewMetrics(nil), quiet)
-			if refused {
+			if rejected {
 				require.ErrorIs(t, err, ErrRejected, "request %d", left+1)
 				return
 			}

@@ -12,8 +12,8 @@ import (
 
 const (
 	pollEvery = 250 * time.Millisecond
-	// longestRound limits one poll's share of the holder's silence. A slow poll suggests an outage of the bucket,
-	// and then the holder could not write either.
+	// longestRound limits one poll's part of the active node's silence. A slow poll suggests an outage of the bucket,
+	// and then the active node could not write either.
 	longestRound = time.Second
 )
 
@@ -28,7 +28,7 @@ type Config struct {
 	Now func() time.Time
 }
 
-// TakeOver follows the log until its holder has released it or is silent, and then claims it. The replica then has
+// TakeOver follows the log until the active node has released it or is silent, and then claims it. The replica then has
 // every entry. The caller must close the Writer, which outlives ctx.
 func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
 	for {

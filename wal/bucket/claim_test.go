@@ -31,7 +31,7 @@ func TestAStoreThatIgnoresAConditionIsRefused(t *testing.T) {
 
 func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		done := make(chan error, 1)
 		go func() { done <- b.takeOver(t.Context()) }()
 		a.write(3)
@@ -47,21 +47,21 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 
 func TestOnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		holder, standby := newHolder(t, o), newProcess(t, o)
+		active, standby := newActiveNode(t, o), newProcess(t, o)
 		standby.fsync = time.Second
 		go func() {
-			holder.write(500)
-			holder.Close()
+			active.write(500)
+			active.Close()
 		}()
 		require.NoError(t, standby.takeOver(t.Context()))
 		now, known := standby.follower.ActiveNodeTime()
 		require.True(t, known)
-		require.WithinRange(t, now, holderNow().Add(-beatEvery), holderNow())
+		require.WithinRange(t, now, activeNodeNow().Add(-beatEvery), activeNodeNow())
 
 		time.Sleep(time.Minute)
 		standby.Close()
 		time.Sleep(time.Hour)
-		_, known = newHolder(t, o).follower.ActiveNodeTime()
+		_, known = newActiveNode(t, o).follower.ActiveNodeTime()
 		require.False(t, known, "the head does not tell its age")
 	})
 }
@@ -70,23 +70,23 @@ func TestOnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 // lost its lease by then, and with it Config.Now.
 func TestAHolderWithoutALeaseStillPassesItsTimeOn(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		holder := newHolder(t, o)
+		active := newActiveNode(t, o)
 		time.Sleep(2 * beatEvery)
-		h := <-holder.Writer.head // holds up the heartbeats
-		holder.Writer.cfg.Now = func() time.Time { return time.Time{} }
+		h := <-active.Writer.head // holds up the heartbeats
+		active.Writer.cfg.Now = func() time.Time { return time.Time{} }
 		time.Sleep(time.Minute)
-		holder.Writer.head <- h
-		require.NoError(t, holder.Release(t.Context()))
-		h, err := holder.Writer.bucket.existingHead(t.Context())
+		active.Writer.head <- h
+		require.NoError(t, active.Release(t.Context()))
+		h, err := active.Writer.bucket.existingHead(t.Context())
 		require.NoError(t, err)
-		require.WithinRange(t, h.Time, holderNow().Add(-time.Second), holderNow())
+		require.WithinRange(t, h.Time, activeNodeNow().Add(-time.Second), activeNodeNow())
 	})
 }
 
 func TestASlowDiskAddsLittleToATakeOver(t *testing.T) {
 	for _, written := range []int{41, 50, 59} { // the holder dies early, midway or late between two beats
 		simulate(t, func(t *testing.T, o *objects) {
-			a, b := newHolder(t, o), newProcess(t, o)
+			a, b := newActiveNode(t, o), newProcess(t, o)
 			b.fsync = 90 * time.Millisecond
 			done := make(chan error, 1)
 			go func() { done <- b.takeOver(t.Context()) }()
@@ -102,7 +102,7 @@ func TestASlowDiskAddsLittleToATakeOver(t *testing.T) {
 
 func TestAnOutageOfTheBucketCausesNoTakeOver(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		go b.takeOver(t.Context())
 		time.Sleep(time.Second)
 		a.store.set(away)
@@ -122,11 +122,11 @@ func TestAnOutageOfTheBucketCausesNoTakeOver(t *testing.T) {
 
 func TestASleeperIsFencedByNamesAloneAfterACollection(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(3)
-		a.store.set(only(methodPut, headKey, fault{refusal: err503})) // so it never learns of the take-over from the head
+		a.store.set(only(methodPut, headKey, fault{rejection: err503})) // so it never learns of the take-over from the head
 		began := time.Now()
-		b := newHolder(t, o)
+		b := newActiveNode(t, o)
 		require.Less(t, time.Since(began), 7*time.Second)
 		require.Negative(t, a.LeaseRemaining())
 		b.write(10)
@@ -138,9 +138,9 @@ func TestASleeperIsFencedByNamesAloneAfterACollection(t *testing.T) {
 
 func TestASleeperCannotConfirmARead(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
-		a.store.set(only(methodPut, headKey, fault{refusal: err503}))
-		newHolder(t, o)
+		a := newActiveNode(t, o)
+		a.store.set(only(methodPut, headKey, fault{rejection: err503}))
+		newActiveNode(t, o)
 		require.ErrorIs(t, a.Confirm(t.Context()), ErrFenced)
 	})
 }
@@ -148,7 +148,7 @@ func TestASleeperCannotConfirmARead(t *testing.T) {
 func TestObjectsBehindAGapAreNeitherAcknowledgedNorRead(t *testing.T) {
 	for _, late := range []string{logKey(window + 1), logPrefix} { // the first object arrives after its sender's death, or all do
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			a.store.set(only(methodPut, late, fault{delay: 30 * time.Second}))
 			for range 2 * window {
 				a.add(0)
@@ -156,27 +156,27 @@ func TestObjectsBehindAGapAreNeitherAcknowledgedNorRead(t *testing.T) {
 			}
 			require.Zero(t, a.Durable().Index)
 			a.Close()
-			b := newHolder(t, o)
+			b := newActiveNode(t, o)
 			require.Empty(t, b.entries)
 			time.Sleep(time.Minute)
 			b.write(2 * window)
 			b.Close()
-			require.Equal(t, b.entries, newHolder(t, o).entries)
+			require.Equal(t, b.entries, newActiveNode(t, o).entries)
 		})
 	}
 }
 
 func TestAnOvertakenClaimDoesNotLead(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, slow := newHolder(t, o), newProcess(t, o)
+		a, slow := newActiveNode(t, o), newProcess(t, o)
 		h, err := slow.follower.CatchUp(t.Context())
 		require.NoError(t, err)
 		a.write(2 * window)
 		a.Close()
-		slow.store.set(only(methodGet, logKey(window+1), fault{refusal: err503}))
+		slow.store.set(only(methodGet, logKey(window+1), fault{rejection: err503}))
 		done := make(chan error)
 		go func() { _, err := slow.follower.claim(t.Context(), h, Config{}); done <- err }()
-		b := newHolder(t, o)
+		b := newActiveNode(t, o)
 		require.NoError(t, b.collect(t.Context(), 0))
 		slow.store.set(healthy) // it now takes a collected number for the end of the log
 		require.ErrorIs(t, <-done, ErrFenced)
@@ -190,7 +190,7 @@ func TestAProcessMayDieAtEachRequestOfClaimAndCollection(t *testing.T) {
 	for step, finished := 1, false; !finished && !t.Failed(); step++ {
 		for _, landsAfter := range []time.Duration{0, 30 * time.Second} {
 			simulate(t, func(t *testing.T, o *objects) {
-				a, b := newHolder(t, o), newProcess(t, o)
+				a, b := newActiveNode(t, o), newProcess(t, o)
 				a.write(3)
 				require.NoError(t, a.collect(t.Context(), 1))
 				a.write(3)
@@ -204,7 +204,7 @@ func TestAProcessMayDieAtEachRequestOfClaimAndCollection(t *testing.T) {
 					}
 					die()
 					b.store.faults = away
-					return fault{delay: landsAfter, answerLost: true}
+					return fault{delay: landsAfter, responseLost: true}
 				})
 				err := b.takeOver(ctx)
 				if b.Writer != nil {
@@ -213,13 +213,13 @@ func TestAProcessMayDieAtEachRequestOfClaimAndCollection(t *testing.T) {
 				finished = err == nil && b.collect(ctx, 4) == nil
 				die()
 
-				c := newHolder(t, o)
+				c := newActiveNode(t, o)
 				require.Equal(t, a.entries, c.entries, "step %d", step)
 				c.write(1)
 				time.Sleep(time.Minute)
 				require.NoError(t, c.collect(t.Context(), 5))
 				c.Close()
-				require.Equal(t, c.entries, newHolder(t, o).entries, "step %d", step)
+				require.Equal(t, c.entries, newActiveNode(t, o).entries, "step %d", step)
 				require.Len(t, slices.Concat(o.keys(packPrefix), o.keys(snapshotPrefix), o.keys(catalogPrefix)), 3, "no leftovers")
 			})
 		}
@@ -230,7 +230,7 @@ func TestADamagedOrMissingObjectIsNeverTakenForTheEnd(t *testing.T) {
 	for _, prefix := range []string{headKey, logKey(window + 5), packPrefix, snapshotPrefix, catalogPrefix} {
 		for _, missing := range []bool{false, true} {
 			simulate(t, func(t *testing.T, o *objects) {
-				a, b := newHolder(t, o), newProcess(t, o)
+				a, b := newActiveNode(t, o), newProcess(t, o)
 				a.write(3)
 				require.NoError(t, a.collect(t.Context(), 1))
 				a.write(3)
@@ -251,7 +251,7 @@ func TestADamagedOrMissingObjectIsNeverTakenForTheEnd(t *testing.T) {
 
 func TestABucketThatWasRolledBackIsRefusedByANodeThatKnowsMore(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		old := &objects{data: maps.Clone(o.data)}
 		a.write(3)
 		b := newProcess(t, old)
@@ -284,7 +284,7 @@ func rivals(t *testing.T, runs int) {
 					})
 				}
 				wg.Wait()
-				all, final := slices.Concat(acknowledged[:]...), newHolder(t, o).entries
+				all, final := slices.Concat(acknowledged[:]...), newActiveNode(t, o).entries
 				require.NotEmpty(t, all)
 				for _, e := range all {
 					require.LessOrEqual(t, e.Index, uint64(len(final)))

@@ -45,7 +45,7 @@ func (c *Collector) Collect(ctx context.Context, upTo Mark, src Source) error {
 	if err != nil {
 		return err
 	}
-	// The point of no return. A fenced holder fails here, before it deletes anything.
+	// The point of no return. A fenced active node fails here, before it deletes anything.
 	if err := c.writer.changeHead(func(h *Head) { h.Catalog, h.Collected = key, upTo }); err != nil {
 		return err
 	}

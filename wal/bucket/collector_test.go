@@ -13,7 +13,7 @@ import (
 
 func TestASlowLogEndsUpInOnePack(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		for range 5 {
 			a.write(50)
 			require.NoError(t, a.collect(t.Context(), 0))
@@ -30,7 +30,7 @@ func TestASlowLogEndsUpInOnePack(t *testing.T) {
 func TestFullPacksGoWhenTheBaseHasPassedThem(t *testing.T) {
 	systems.Only(t)
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		for range 5 {
 			require.NoError(t, a.WaitDurable(a.add(partBytes/2), nil))
 		}
@@ -40,13 +40,13 @@ func TestFullPacksGoWhenTheBaseHasPassedThem(t *testing.T) {
 		require.Len(t, o.keys(packPrefix), 2, "the second pack still has entry 4")
 		require.Len(t, o.keys(snapshotPrefix), 3)
 		a.Close()
-		require.Equal(t, a.entries, newHolder(t, o).entries)
+		require.Equal(t, a.entries, newActiveNode(t, o).entries)
 	})
 }
 
 func TestAFollowerRestoresOnlyIfItIsBehindTheBase(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		for _, step := range []struct{ base, restores int }{{0, 0}, {10, 0}, {21, 1}, {5, 1}} {
 			a.write(10)
 			require.NoError(t, a.collect(t.Context(), uint64(step.base)))
@@ -60,10 +60,10 @@ func TestAFollowerRestoresOnlyIfItIsBehindTheBase(t *testing.T) {
 
 func TestAFencedHolderDeletesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(3)
-		a.store.set(only(methodPut, headKey, fault{refusal: err503}))
-		newHolder(t, o)
+		a.store.set(only(methodPut, headKey, fault{rejection: err503}))
+		newActiveNode(t, o)
 		before := o.keys("")
 		time.AfterFunc(time.Minute, func() { a.store.set(healthy) })
 		require.ErrorIs(t, a.collect(t.Context(), 3), ErrFenced)
@@ -74,12 +74,12 @@ func TestAFencedHolderDeletesNothing(t *testing.T) {
 func TestALateSweepSparesTheObjectsOfSuccessorsAndStrangers(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		o.data["log/1"], o.data["pack/notes.txt"] = make([]byte, 100), make([]byte, 100)
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(3)
 		require.NoError(t, a.bucket.PutAudit(t.Context(), 19, []byte("{}\n")))
 		require.NoError(t, a.collect(t.Context(), 1))
 		a.Close()
-		b := newHolder(t, o)
+		b := newActiveNode(t, o)
 		b.write(3)
 		require.NoError(t, b.collect(t.Context(), 2))
 		before := o.keys("")
@@ -94,7 +94,7 @@ func TestALateSweepSparesTheObjectsOfSuccessorsAndStrangers(t *testing.T) {
 
 func TestAnImportedLogIsTakenOverAtOnceAndReplacesNoOther(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, empty := newHolder(t, o), &objects{data: map[string][]byte{}}
+		a, empty := newActiveNode(t, o), &objects{data: map[string][]byte{}}
 		a.write(5)
 		b, err := Open(t.Context(), empty.connect(), NewMetrics(nil), quiet)
 		require.NoError(t, err)
@@ -107,7 +107,7 @@ func TestAnImportedLogIsTakenOverAtOnceAndReplacesNoOther(t *testing.T) {
 		require.NoError(t, b.Import(t.Context(), head, a.source(2)))
 		require.ErrorIs(t, b.Import(t.Context(), head, a.source(2)), ErrFenced)
 		began := time.Now()
-		c := newHolder(t, empty)
+		c := newActiveNode(t, empty)
 		require.Less(t, time.Since(began), time.Second)
 		require.Equal(t, a.entries, c.entries)
 		require.EqualValues(t, 8, c.Claimed().Epoch)
@@ -119,7 +119,7 @@ func TestAnImportedLogIsTakenOverAtOnceAndReplacesNoOther(t *testing.T) {
 func TestAFailedCollectionLeavesTheLogAsItWas(t *testing.T) {
 	for _, failing := range []string{"state", "entry", snapshotPrefix, packPrefix, catalogPrefix} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			a.write(3)
 			src := a.source(1)
 			switch failing {
@@ -128,13 +128,13 @@ func TestAFailedCollectionLeavesTheLogAsItWas(t *testing.T) {
 			case "entry":
 				src.Entry = func(uint64) (Entry, error) { return Entry{}, errDisk }
 			}
-			a.store.set(only(methodPut, failing, fault{refusal: err503}))
+			a.store.set(only(methodPut, failing, fault{rejection: err503}))
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			require.Error(t, a.collector.Collect(ctx, a.Durable(), src), failing)
 			require.Zero(t, a.collector.Collected())
 			require.NoError(t, a.Release(t.Context()))
-			require.Equal(t, a.entries, newHolder(t, o).entries)
+			require.Equal(t, a.entries, newActiveNode(t, o).entries)
 		})
 	}
 }
@@ -142,7 +142,7 @@ func TestAFailedCollectionLeavesTheLogAsItWas(t *testing.T) {
 func TestACollectionReadsOnlyEntriesThatTheLocalLogStillHas(t *testing.T) {
 	for base, packs := range map[uint64]int{0: 1, 1: 2, 3: 2} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			a.write(3)
 			require.NoError(t, a.collect(t.Context(), 0))
 			a.write(3)
@@ -178,7 +178,7 @@ func TestAuditRecordsAreStoredOnceAndTheNewestIsFoundOnAnyPage(t *testing.T) {
 
 func TestTheBaseOfASnapshotNeverGoesDown(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		for _, base := range []uint64{3, 1} {
 			a.write(3)
 			require.NoError(t, a.collect(t.Context(), base))
@@ -189,13 +189,13 @@ func TestTheBaseOfASnapshotNeverGoesDown(t *testing.T) {
 
 func TestACollectionUpToAnOlderMarkKeepsEveryLaterObject(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(3)
 		mark := a.Durable()
 		a.write(2)
 		require.NoError(t, a.collector.Collect(t.Context(), mark, a.source(2)))
 		require.NotContains(t, o.keys(logPrefix), logKey(mark.Number))
 		require.NoError(t, a.Release(t.Context()))
-		require.Equal(t, a.entries, newHolder(t, o).entries)
+		require.Equal(t, a.entries, newActiveNode(t, o).entries)
 	})
 }

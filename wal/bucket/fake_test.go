@@ -36,9 +36,9 @@ func (o *objects) keys(prefix string) []string {
 
 // fault is the fate of one request.
 type fault struct {
-	delay      time.Duration // the request takes effect after this, even if its sender is gone
-	refusal    error         // the request has no effect
-	answerLost bool
+	delay        time.Duration // the request takes effect after this, even if its sender is gone
+	rejection    error         // the request has no effect
+	responseLost bool
 }
 
 type faults func(method, key string) fault
@@ -49,7 +49,7 @@ var (
 )
 
 func healthy(string, string) fault { return fault{delay: 10 * time.Millisecond} }
-func away(string, string) fault    { return fault{refusal: err503} }
+func away(string, string) fault    { return fault{rejection: err503} }
 
 // only applies f to the requests with the given method and prefix.
 func only(method, prefix string, f fault) faults {
@@ -68,11 +68,11 @@ func flaky(r *rand.Rand) faults {
 		case 0:
 			f.delay = time.Duration(r.IntN(30)) * time.Second
 		case 1, 2:
-			f.refusal = err409
+			f.rejection = err409
 		case 3, 4:
-			f.refusal = err503
+			f.rejection = err503
 		case 5, 6, 7:
-			f.answerLost = true
+			f.responseLost = true
 		}
 		return f
 	}
@@ -99,21 +99,21 @@ func (s *fakeStore) takeCount() map[string]int {
 	return maps.Clone(s.count)
 }
 
-type answer struct {
+type response struct {
 	data   []byte
 	listed []Listed
 	err    error
 }
 
-func (s *fakeStore) request(ctx context.Context, method, key string, effect func() answer) answer {
+func (s *fakeStore) request(ctx context.Context, method, key string, effect func() response) response {
 	s.mu.Lock()
 	f := s.faults(method, key)
 	s.count[method]++
 	s.mu.Unlock()
-	if f.refusal != nil {
-		return answer{err: f.refusal}
+	if f.rejection != nil {
+		return response{err: f.rejection}
 	}
-	done := make(chan answer, 1)
+	done := make(chan response, 1)
 	time.AfterFunc(f.delay, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -121,44 +121,44 @@ func (s *fakeStore) request(ctx context.Context, method, key string, effect func
 	})
 	select {
 	case a := <-done:
-		if f.answerLost {
-			return answer{err: errors.New("connection reset")}
+		if f.responseLost {
+			return response{err: errors.New("connection reset")}
 		}
 		return a
 	case <-ctx.Done():
-		return answer{err: ctx.Err()}
+		return response{err: ctx.Err()}
 	}
 }
 
 func (s *fakeStore) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
-	a := s.request(ctx, methodPut, key, func() answer {
+	a := s.request(ctx, methodPut, key, func() response {
 		ignored := ifVersion == Absent && s.ignoresAbsent || ifVersion != Absent && s.ignoresVersion
 		if !ignored && etag(s.data[key]) != ifVersion {
-			return answer{err: ErrCondition}
+			return response{err: ErrCondition}
 		}
 		s.data[key] = data
-		return answer{data: data}
+		return response{data: data}
 	})
 	return etag(a.data), a.err
 }
 
 func (s *fakeStore) Get(ctx context.Context, key string, _ func()) ([]byte, string, error) {
-	a := s.request(ctx, methodGet, key, func() answer {
+	a := s.request(ctx, methodGet, key, func() response {
 		if s.data[key] == nil {
-			return answer{err: ErrNotFound}
+			return response{err: ErrNotFound}
 		}
-		return answer{data: s.data[key]}
+		return response{data: s.data[key]}
 	})
 	return a.data, etag(a.data), a.err
 }
 
 func (s *fakeStore) Delete(ctx context.Context, key string) error {
-	return s.request(ctx, methodDelete, key, func() answer { delete(s.data, key); return answer{} }).err
+	return s.request(ctx, methodDelete, key, func() response { delete(s.data, key); return response{} }).err
 }
 
 func (s *fakeStore) List(ctx context.Context, prefix, page string) ([]Listed, string, error) {
 	const pageSize = 20
-	a := s.request(ctx, methodList, prefix, func() (a answer) {
+	a := s.request(ctx, methodList, prefix, func() (a response) {
 		for _, key := range slices.Sorted(maps.Keys(s.data)) {
 			if key > page && strings.HasPrefix(key, prefix) && len(a.listed) < pageSize {
 				a.listed = append(a.listed, Listed{key, int64(len(s.data[key]))})

@@ -26,7 +26,7 @@ type Follower struct {
 	replica Replica
 	at      Mark   // read up to here; the replica may be further
 	epoch   uint64 // the highest of the objects read
-	clock   holderClock
+	clock   activeNodeClock
 }
 
 // Follow returns a follower of the given cluster's log.

@@ -18,7 +18,7 @@ var errDisk = errors.New("the disk failed")
 func TestAClaimFencesAWholeWindowAfterTheLastObjectOfTheFormerHolder(t *testing.T) {
 	for late := 1; late <= 2*window; late++ { // so many objects land just before the claim's fence of the same number
 		simulate(t, func(t *testing.T, o *objects) {
-			a, b := newHolder(t, o), newProcess(t, o)
+			a, b := newActiveNode(t, o), newProcess(t, o)
 			require.NoError(t, a.Release(t.Context()))
 			landed := 0
 			b.store.set(func(method, key string) fault {
@@ -62,7 +62,7 @@ func TestAFollowerRefusesALogThatContradictsItself(t *testing.T) {
 		}},
 	} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a, b := newHolder(t, o), newProcess(t, o)
+			a, b := newActiveNode(t, o), newProcess(t, o)
 			a.write(3)
 			require.NoError(t, a.Release(t.Context()))
 			h, err := a.bucket.Head(t.Context())
@@ -78,10 +78,10 @@ func TestAFollowerRefusesALogThatContradictsItself(t *testing.T) {
 
 func TestACollectionDuringAReadIsNotDamage(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		a.write(3)
 		time.Sleep(2 * beatEvery)
-		b.store.set(only(methodGet, logPrefix, fault{refusal: err503}))
+		b.store.set(only(methodGet, logPrefix, fault{rejection: err503}))
 		done := make(chan error)
 		go func() { _, err := b.follower.CatchUp(t.Context()); done <- err }()
 		time.Sleep(time.Second)
@@ -94,7 +94,7 @@ func TestACollectionDuringAReadIsNotDamage(t *testing.T) {
 
 func TestAFollowerDownloadsOnlyWhatItLacks(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		gets := func() int {
 			b.store.takeCount()
 			_, err := b.follower.CatchUp(t.Context())
@@ -121,7 +121,7 @@ func (brokenReplica) Restore(Snapshot, io.Reader) error { return errDisk }
 func TestAFollowerWhoseDiskFailsClaimsNothingAndSkipsNothing(t *testing.T) {
 	for _, base := range []int{-1, 0, 3} { // log objects, a pack, a snapshot
 		simulate(t, func(t *testing.T, o *objects) {
-			a, b := newHolder(t, o), newProcess(t, o)
+			a, b := newActiveNode(t, o), newProcess(t, o)
 			if a.write(3); base >= 0 {
 				require.NoError(t, a.collect(t.Context(), uint64(base)))
 			}
@@ -140,12 +140,12 @@ func TestAFollowerWhoseDiskFailsClaimsNothingAndSkipsNothing(t *testing.T) {
 func TestAnInterruptedFollowerDoesNotTakeThatForTheEndOfTheLog(t *testing.T) {
 	for _, prefix := range []string{headKey, catalogPrefix, snapshotPrefix, packPrefix, logPrefix} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a, b := newHolder(t, o), newProcess(t, o)
+			a, b := newActiveNode(t, o), newProcess(t, o)
 			a.write(3)
 			require.NoError(t, a.collect(t.Context(), 1))
 			a.write(2 * logObjectsAhead)
 			require.NoError(t, a.Release(t.Context()))
-			b.store.set(only(methodGet, prefix, fault{refusal: err503}))
+			b.store.set(only(methodGet, prefix, fault{rejection: err503}))
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			_, err := b.follower.CatchUp(ctx)
@@ -157,14 +157,14 @@ func TestAnInterruptedFollowerDoesNotTakeThatForTheEndOfTheLog(t *testing.T) {
 func TestAStandbyNamesTheHolderAndWaitsOutItsTenure(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a, b := newProcess(t, o), newProcess(t, o)
-		holder, err := a.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "a"}, Now: holderNow})
+		active, err := a.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "a"}, Now: activeNodeNow})
 		require.NoError(t, err)
-		time.AfterFunc(time.Minute, holder.Close)
+		time.AfterFunc(time.Minute, active.Close)
 		var seen Head
-		w, err := b.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "b"}, Now: holderNow, Waiting: func(h Head) { seen = h }})
+		w, err := b.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "b"}, Now: activeNodeNow, Waiting: func(h Head) { seen = h }})
 		require.NoError(t, err)
 		defer w.Close()
-		require.Negative(t, holder.LeaseRemaining())
+		require.Negative(t, active.LeaseRemaining())
 		require.Equal(t, []any{"a", uint64(1)}, []any{seen.ActiveNode.Node, seen.Epoch})
 		require.Equal(t, []any{"b", uint64(2)}, []any{w.Claimed().ActiveNode.Node, w.Claimed().Epoch})
 		require.InDelta(t, takeOverAfter, w.LeaseRemaining(), float64(time.Second))
@@ -191,7 +191,7 @@ func TestAHolderConfirmsNothingUnderAnyOtherHead(t *testing.T) {
 		"another cluster":  func(h *Head) { h.ClusterID[0]++ },
 	} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			require.NoError(t, a.Confirm(t.Context()))
 			h := a.Claimed()
 			change(&h)

@@ -22,7 +22,7 @@ const testFlush = 100 * time.Millisecond
 var quiet = slog.New(slog.DiscardHandler)
 
 // holderNow is the time of every holder. It is far from the wall clock.
-func holderNow() time.Time { return time.Now().Add(-2 * time.Hour) }
+func activeNodeNow() time.Time { return time.Now().Add(-2 * time.Hour) }
 
 // simulate runs a test in simulated time, with an empty store.
 func simulate(t *testing.T, test func(*testing.T, *objects)) {
@@ -55,14 +55,14 @@ func newProcess(t *testing.T, o *objects) *process {
 	return p
 }
 
-func newHolder(t *testing.T, o *objects) *process {
+func newActiveNode(t *testing.T, o *objects) *process {
 	p := newProcess(t, o)
 	require.NoError(t, p.takeOver(t.Context()))
 	return p
 }
 
 func (p *process) takeOver(ctx context.Context) (err error) {
-	if p.Writer, err = p.follower.TakeOver(ctx, Config{Flush: testFlush, Waiting: func(Head) {}, Now: holderNow}); err != nil {
+	if p.Writer, err = p.follower.TakeOver(ctx, Config{Flush: testFlush, Waiting: func(Head) {}, Now: activeNodeNow}); err != nil {
 		return err
 	}
 	p.t.Cleanup(p.Close)

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// beatEvery is how often the holder replaces the head.
+	// beatEvery is how often the active node replaces the head.
 	beatEvery = 2 * time.Second
 	// takeOverAfter is how long a follower must see the same head before it claims the log. All versions must agree
-	// on it, because the holder's tenure relies on it.
+	// on it, because the bucket lease relies on it.
 	takeOverAfter = 3 * beatEvery
 )
 
@@ -22,7 +22,7 @@ type Mark struct {
 	Index  uint64 `json:"index"`
 }
 
-// Holder describes the process that writes the log, for people.
+// ActiveNode describes the process that writes the log, for people.
 type ActiveNode struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
@@ -35,7 +35,7 @@ type Head struct {
 	// Epoch rises with each claim.
 	Epoch      uint64     `json:"epoch"`
 	ActiveNode ActiveNode `json:"holder"`
-	// Released means that the holder has stopped, so a follower need not wait.
+	// Released means that the active node has stopped, so a follower need not wait.
 	Released bool `json:"released,omitempty"`
 	// Nonce is new in each version, because an ETag is a hash of the content.
 	Nonce uuid.UUID `json:"nonce"`
@@ -44,7 +44,7 @@ type Head struct {
 	Collected Mark   `json:"collected"`
 	// Durable is a place that the log has reached. A missing object up to there is damage, and not the end.
 	Durable Mark `json:"durable"`
-	// Time is the holder's Config.Now when it sent this version, or zero.
+	// Time is the active node's Config.Now when it sent this version, or zero.
 	Time time.Time `json:"time,omitzero"`
 
 	version string
@@ -99,7 +99,7 @@ func (b *Bucket) writeHead(ctx context.Context, h Head) (_ Head, err error) {
 	return h, err
 }
 
-// Create starts an empty log without a holder. If another process is faster, it returns that one's head.
+// Create starts an empty log without an active node. If another process is faster, it returns that one's head.
 func (b *Bucket) Create(ctx context.Context, clusterName string) (Head, error) {
 	h, err := b.writeHead(ctx, Head{ClusterID: uuid.New(), ClusterName: clusterName, Released: true})
 	if errors.Is(err, ErrFenced) {

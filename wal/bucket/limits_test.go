@@ -39,9 +39,9 @@ func TestAnUploadGetsMoreTimeOnlyAfterATimeout(t *testing.T) {
 
 func TestASweepDeletesAFewObjectsAtOnceAndReportsTheSizeOfTheRest(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		stranger := "other/00000000000000000001"
-		o.data[stranger] = make([]byte, 100)
-		a := newHolder(t, o)
+		unrelated := "other/00000000000000000001"
+		o.data[unrelated] = make([]byte, 100)
+		a := newActiveNode(t, o)
 		a.write(deletesAtOnce + 2)
 		a.store.set(only(methodDelete, "", fault{delay: time.Hour}))
 		a.store.takeCount()
@@ -52,7 +52,7 @@ func TestASweepDeletesAFewObjectsAtOnceAndReportsTheSizeOfTheRest(t *testing.T) 
 		a.store.set(healthy)
 		require.NoError(t, a.collect(t.Context(), 0))
 		a.Close()
-		require.Contains(t, o.keys(""), stranger)
+		require.Contains(t, o.keys(""), unrelated)
 		size := 0
 		for _, data := range o.data {
 			size += len(data)
@@ -82,7 +82,7 @@ func TestAReaderKeepsAFewRequestsAheadAndTellsAnInterruptionFromTheEnd(t *testin
 
 func TestAFollowerHoldsOneFullObjectForEachAppendToItsReplica(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		require.NoError(t, a.WaitDurable(a.add(objectBytes-(window+1)*fenceBytes-entryHeaderBytes-1), nil))
 		a.write(2)
 		require.NoError(t, a.Release(t.Context()))
@@ -104,7 +104,7 @@ func (terseReplica) Restore(_ Snapshot, state io.Reader) error {
 
 func TestAFailedRestoreBlamesTheBucketOnlyIfTheSnapshotIsDamaged(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a, b := newHolder(t, o), newProcess(t, o)
+		a, b := newActiveNode(t, o), newProcess(t, o)
 		a.write(3)
 		require.NoError(t, errors.Join(a.collect(t.Context(), 2), a.Release(t.Context())))
 		b.follower.replica = terseReplica{b.follower.replica}
@@ -116,7 +116,7 @@ func TestAFailedRestoreBlamesTheBucketOnlyIfTheSnapshotIsDamaged(t *testing.T) {
 
 func TestADamagedHeadIsNeitherAnEmptyStoreNorAValidHead(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.Close()
 		for _, head := range [][]byte{nil, []byte("garbage"), frame(headMagic, []byte("{"))} {
 			o.data[headKey] = head
@@ -128,15 +128,15 @@ func TestADamagedHeadIsNeitherAnEmptyStoreNorAValidHead(t *testing.T) {
 
 func TestALostCatalogIsDamageUnlessASuccessorHasReplacedIt(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(1)
 		require.NoError(t, errors.Join(a.collect(t.Context(), 0), a.Release(t.Context())))
-		b := newHolder(t, o)
-		b.store.set(only(methodGet, catalogPrefix, fault{refusal: ErrNotFound}))
+		b := newActiveNode(t, o)
+		b.store.set(only(methodGet, catalogPrefix, fault{rejection: ErrNotFound}))
 		_, err := b.Collector(t.Context())
 		require.ErrorIs(t, err, ErrDamaged)
 		b.Close()
-		newHolder(t, o)
+		newActiveNode(t, o)
 		_, err = b.Collector(t.Context())
 		require.ErrorIs(t, err, ErrFenced)
 	})
@@ -145,9 +145,9 @@ func TestALostCatalogIsDamageUnlessASuccessorHasReplacedIt(t *testing.T) {
 func TestACollectionWhoseUploadASuccessorHasDeletedIsFenced(t *testing.T) {
 	for _, prefix := range []string{snapshotPrefix, packPrefix, catalogPrefix, headKey} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			a.write(3)
-			a.store.set(only(methodPut, prefix, fault{refusal: ErrCondition}))
+			a.store.set(only(methodPut, prefix, fault{rejection: ErrCondition}))
 			require.ErrorIs(t, a.collect(t.Context(), 1), ErrFenced, prefix)
 			require.Zero(t, a.collector.Collected())
 		})
@@ -156,7 +156,7 @@ func TestACollectionWhoseUploadASuccessorHasDeletedIsFenced(t *testing.T) {
 
 func TestNoCallReportsSuccessDuringAnOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.store.set(away)
 		_, create := a.bucket.Create(endingIn(t, time.Second), "test")
 		_, head := a.bucket.Head(endingIn(t, time.Second))
@@ -166,15 +166,15 @@ func TestNoCallReportsSuccessDuringAnOutage(t *testing.T) {
 		}
 		require.ErrorIs(t, a.Release(endingIn(t, time.Second)), ErrClosed)
 		b := newProcess(t, o)
-		b.store.set(only(methodPut, headKey, fault{refusal: err503}))
+		b.store.set(only(methodPut, headKey, fault{rejection: err503}))
 		require.ErrorIs(t, b.takeOver(endingIn(t, time.Minute)), context.DeadlineExceeded)
 	})
 }
 
 func TestAnObjectBehindAFullWindowIsSentWithoutAFurtherAppend(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
-		a.store.set(only(methodPut, logPrefix, fault{refusal: err503}))
+		a := newActiveNode(t, o)
+		a.store.set(only(methodPut, logPrefix, fault{rejection: err503}))
 		for range window + 1 {
 			a.add(0)
 			time.Sleep(2 * testFlush)

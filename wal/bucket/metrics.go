@@ -32,7 +32,7 @@ const (
 type Metrics struct {
 	requests, failures, bytes *prometheus.CounterVec
 	seconds                   *prometheus.HistogramVec
-	holder, epoch             prometheus.Gauge
+	active, epoch             prometheus.Gauge
 	stored                    atomic.Int64
 
 	mu                sync.Mutex
@@ -62,7 +62,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		seconds: with.NewHistogramVec(prometheus.HistogramOpts{
 			Name: prefix + "request_seconds", Help: "Duration of one request.", Buckets: prometheus.ExponentialBuckets(0.005, 2, 12),
 		}, []string{"method", "kind"}),
-		holder: with.NewGauge(gauge("active", "1 on the active node, 0 on a standby.")),
+		active: with.NewGauge(gauge("active", "1 on the active node, 0 on a standby.")),
 		epoch:  with.NewGauge(gauge("epoch", "The active node's epoch. It rises with each take-over.")),
 		newest: now, previous: spending{since: now}, current: spending{since: now},
 	}

@@ -93,11 +93,11 @@ type modelObject struct{ epoch, value uint8 }
 
 type modelPut struct {
 	modelObject
-	number, answer uint8
+	number, response uint8
 }
 
 const (
-	unanswered = iota
+	noResponse = iota
 	created
 	exists
 )
@@ -153,17 +153,17 @@ func (m model) successors(w world, visit func(world)) {
 	}
 }
 
-func (w world) land(k int, answer uint8) world {
+func (w world) land(k int, response uint8) world {
 	put := w.network[k]
 	w.network[k] = modelPut{}
 	if w.objects[put.number].epoch == 0 {
 		w.objects[put.number] = put.modelObject
 	} else {
-		answer = exists
+		response = exists
 	}
 	for i := range w.actors {
 		if j := slices.Index(w.actors[i].puts[:], put); j >= 0 {
-			w.actors[i].puts[j].answer = answer
+			w.actors[i].puts[j].response = response
 		}
 	}
 	return w
@@ -177,7 +177,7 @@ func (w *world) send(a *actor, value uint8) {
 
 // found returns the object at the number of an answered PUT, as its sender sees it.
 func (w *world) found(put modelPut) modelObject {
-	if put.answer == created {
+	if put.response == created {
 		return put.modelObject
 	}
 	return w.objects[put.number]
@@ -216,7 +216,7 @@ func (m model) claim(w world, i int) world {
 		a.take(w.objects[a.next])
 	case a.phase == fencing && put.epoch == 0:
 		w.send(a, 0)
-	case a.phase == fencing && put.answer != unanswered:
+	case a.phase == fencing && put.response != noResponse:
 		a.puts[0] = modelPut{}
 		if a.take(w.found(put)); a.covered == m.window || a.covered == 1 && m.without == wideFences {
 			a.phase = rechecking
@@ -234,7 +234,7 @@ func (m model) lead(w world, i int, visit func(world)) {
 		visit(w.write(i))
 	}
 	for k, put := range a.puts {
-		if put.answer != unanswered && (put.number == a.low || m.without == ackInOrder) {
+		if put.response != noResponse && (put.number == a.low || m.without == ackInOrder) {
 			visit(w.acknowledge(i, k))
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// probe tries every kind of request on an object of its own. A store that ignores conditions answers 200 and
+// probe tries every kind of request on an object of its own. A store that ignores conditions returns 200 and
 // overwrites, so two processes would both write the log.
 func (b *Bucket) probe(ctx context.Context) error {
 	key := probePrefix + rand.Text()
@@ -39,7 +39,7 @@ func (b *Bucket) probeConditions(ctx context.Context, key, first string) error {
 			return fmt.Errorf("%w: %s (docs/operate/bucket.md lists suitable stores)", ErrUnsuited, step.otherwise)
 		}
 	}
-	// Without the permission to list, S3 answers 403 for a missing object. The end of the log could not be found.
+	// Without the permission to list, S3 returns 403 for a missing object. The end of the log could not be found.
 	if _, _, err := b.get(ctx, key+"-missing"); !errors.Is(err, ErrNotFound) {
 		return errors.Join(fmt.Errorf("%w: it did not return 404 for a missing object", ErrUnsuited), err)
 	}

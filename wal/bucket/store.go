@@ -36,11 +36,11 @@ type Listed struct {
 var (
 	ErrNotFound  = errors.New("no such object")
 	ErrCondition = errors.New("the object does not have the expected version")
-	// ErrRefused means that an operator must act: the bucket is missing, or the credentials are wrong.
+	// ErrRejected means that an operator must act: the bucket is missing, or the credentials are wrong.
 	ErrRejected = errors.New("the store rejected the request")
 )
 
-// The errors of this package. It repeats all other failed requests.
+// The errors of this package. It retries all other failed requests.
 var (
 	ErrFenced   = errors.New("another process has taken over the log in the bucket")
 	ErrDamaged  = errors.New("the log in the bucket is damaged")

@@ -58,7 +58,7 @@ func newWriter(b *Bucket, h Head, beat time.Time, end Mark, cfg Config) *Writer 
 	w.mu.durable = end
 	w.mu.beat = beat
 	w.head <- h
-	b.metrics.holder.Set(1)
+	b.metrics.active.Set(1)
 	b.metrics.sawNewObject(h.Epoch)
 	w.wg.Go(w.sendLoop)
 	w.wg.Go(w.beatLoop)
@@ -191,5 +191,5 @@ func (w *Writer) Err() error { return context.Cause(w.ctx) }
 func (w *Writer) Close() {
 	w.stop(ErrClosed)
 	w.wg.Wait()
-	w.bucket.metrics.holder.Set(0)
+	w.bucket.metrics.active.Set(0)
 }

@@ -10,8 +10,8 @@ import (
 
 func TestALostAnswerOrAConflictDoesNotFenceTheWriter(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
-		for _, f := range []fault{{answerLost: true}, {refusal: err409}, {refusal: ErrRejected}, {delay: 30 * time.Second}} {
+		a := newActiveNode(t, o)
+		for _, f := range []fault{{responseLost: true}, {rejection: err409}, {rejection: ErrRejected}, {delay: 30 * time.Second}} {
 			a.store.set(only(methodPut, "", f))
 			index := a.add(0)
 			time.Sleep(2 * beatEvery)
@@ -26,7 +26,7 @@ func TestALostAnswerOrAConflictDoesNotFenceTheWriter(t *testing.T) {
 
 func TestOneHungRequestCostsASecond(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.store.set(func(string, string) fault {
 			a.store.faults = healthy
 			return fault{delay: time.Hour}
@@ -39,7 +39,7 @@ func TestOneHungRequestCostsASecond(t *testing.T) {
 
 func TestALoneEntryWaitsForOnePutOnly(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		began := time.Now()
 		a.write(1)
 		require.Equal(t, healthy("", "").delay, time.Since(began))
@@ -48,17 +48,17 @@ func TestALoneEntryWaitsForOnePutOnly(t *testing.T) {
 
 func TestRequestsOfAnIdleHour(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		holder, standby := newHolder(t, o), newProcess(t, o)
+		active, standby := newActiveNode(t, o), newProcess(t, o)
 		go standby.takeOver(t.Context())
 		time.Sleep(5 * time.Second)
-		holder.store.takeCount()
+		active.store.takeCount()
 		standby.store.takeCount()
 		time.Sleep(time.Hour)
-		require.Equal(t, map[string]int{methodPut: 1800}, holder.store.takeCount())
+		require.Equal(t, map[string]int{methodPut: 1800}, active.store.takeCount())
 		polls := standby.store.takeCount()
 		require.Len(t, polls, 1)
 		require.InDelta(t, 14_000, polls[methodGet], 400)
-		require.InDelta(t, 6.48, holder.bucket.metrics.monthlyDollars(), 0.05)
+		require.InDelta(t, 6.48, active.bucket.metrics.monthlyDollars(), 0.05)
 		require.InDelta(t, 4, standby.follower.bucket.metrics.monthlyDollars(), 0.15)
 	})
 }
@@ -66,7 +66,7 @@ func TestRequestsOfAnIdleHour(t *testing.T) {
 func TestRequestsFollowTimeAndNotEntries(t *testing.T) {
 	for _, perSecond := range []int{100, 10_000} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			a.store.takeCount()
 			for range 400 {
 				for range perSecond / 100 {
@@ -81,10 +81,10 @@ func TestRequestsFollowTimeAndNotEntries(t *testing.T) {
 
 func TestAnEntryIsAcknowledgedOnlyWhenItsObjectIsInTheBucket(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(1)
 		require.Zero(t, a.Unsynced())
-		a.store.set(only(methodPut, logPrefix, fault{refusal: err503}))
+		a.store.set(only(methodPut, logPrefix, fault{rejection: err503}))
 		index := a.add(0)
 		require.Positive(t, a.Unsynced())
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -100,15 +100,15 @@ func TestAnEntryIsAcknowledgedOnlyWhenItsObjectIsInTheBucket(t *testing.T) {
 func TestAWriterTakesOnlyTheNextEntryAndNoneAfterItsEnd(t *testing.T) {
 	for _, end := range []error{ErrClosed, ErrFenced} {
 		simulate(t, func(t *testing.T, o *objects) {
-			a := newHolder(t, o)
+			a := newActiveNode(t, o)
 			a.write(1)
 			require.ErrorContains(t, a.Append(Entry{Index: 1}), "want entry 2")
 			require.ErrorContains(t, a.Append(Entry{Index: 3}), "want entry 2")
 			if end == ErrClosed {
 				require.NoError(t, a.Release(t.Context()))
 			} else {
-				a.store.set(only(methodPut, headKey, fault{refusal: err503}))
-				newHolder(t, o)
+				a.store.set(only(methodPut, headKey, fault{rejection: err503}))
+				newActiveNode(t, o)
 				require.Error(t, a.Confirm(t.Context()))
 			}
 			require.ErrorIs(t, a.Append(Entry{Index: 2}), end)
@@ -120,9 +120,9 @@ func TestAWriterTakesOnlyTheNextEntryAndNoneAfterItsEnd(t *testing.T) {
 
 func TestAnIdleHolderLearnsOfATakeOverFromItsNextBeat(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.store.set(away)
-		newHolder(t, o)
+		newActiveNode(t, o)
 		a.store.set(healthy)
 		time.Sleep(beatEvery)
 		require.ErrorIs(t, a.Err(), ErrFenced)
@@ -131,7 +131,7 @@ func TestAnIdleHolderLearnsOfATakeOverFromItsNextBeat(t *testing.T) {
 
 func TestDuringAnOutageAWaitEndsWithItsContext(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.store.set(away)
 		a.store.takeCount()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -148,7 +148,7 @@ func TestDuringAnOutageAWaitEndsWithItsContext(t *testing.T) {
 
 func TestAFullObjectDoesNotWaitForTheFlushAndTakesNoMore(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
-		a := newHolder(t, o)
+		a := newActiveNode(t, o)
 		a.write(1)
 		began := time.Now()
 		full := a.add(objectBytes - entryHeaderBytes - 1)

@@ -1,6 +1,6 @@
 // Package binding reads the CloudEvents that brokers carry, in the binary and the structured mode of CloudEvents 1.0.
 //
-// A message is never refused here. An attribute that the node would refuse is left out, and a message that only
+// A message is never rejected here. An attribute that the node would reject is left out, and a message that only
 // claims to be a CloudEvent is plain data.
 package binding
 

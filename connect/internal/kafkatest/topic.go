@@ -63,7 +63,7 @@ func (p *Topic) create(settings []string) {
 	p.AwaitLeaders()
 }
 
-// AwaitLeaders waits until each partition answers.
+// AwaitLeaders waits until each partition responds.
 func (p *Topic) AwaitLeaders() {
 	suite.Eventually(p.t, "the leaders of "+p.Name, func() error {
 		ends, err := p.Admin.ListEndOffsets(p.t.Context(), p.Name)

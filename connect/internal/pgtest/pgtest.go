@@ -92,7 +92,7 @@ func (s *Server) run(dir string) {
 	s.Start()
 }
 
-// owner returns the user of the server, which refuses to run as root.
+// owner returns the user of the server, which will not run as root.
 func owner(t testing.TB) *syscall.Credential {
 	uid, gid := os.Getuid(), os.Getgid()
 	if uid == 0 {

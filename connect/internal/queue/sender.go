@@ -39,7 +39,7 @@ type Sender struct {
 // Deliver returns one result for each delivery. It is safe for concurrent use.
 func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.Result {
 	if batch.Ordered {
-		// A queue can refuse one message and take the next, so each message waits for the answer to the one before.
+		// A queue can reject one message and take the next, so each message waits for the response to the one before.
 		s.MaxMessages, s.Concurrency = 1, 1
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -56,7 +56,7 @@ func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.
 			if err := healthy.Err(); err != nil {
 				return err
 			}
-			return s.send(ctx, request) // a running request finishes, because cancelling it would cause repeats
+			return s.send(ctx, request) // a running request finishes, because cancelling it would cause duplicates
 		})
 	}
 	err := running.Wait()

@@ -85,7 +85,7 @@ func Event(n int) Map {
 	return Map{"specversion": "1.0", "id": strconv.Itoa(n), "source": "/test", "type": "test", "data": Map{"n": n}}
 }
 
-// Send repeats one request until it is committed. It is safe for concurrent use.
+// Send retries one request until it is committed. It is safe for concurrent use.
 func (c *Cluster) Send(events []Map) error {
 	body, err := json.Marshal(events)
 	if err != nil {

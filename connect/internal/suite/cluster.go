@@ -69,14 +69,14 @@ func (c *Cluster) Run(args ...string) (string, error) {
 	return string(out), err
 }
 
-// request asks one node after the other, until one answers 200. It is safe for concurrent use.
-func (c *Cluster) request(method, path string, body []byte) (answer []byte, err error) {
+// request asks one node after the other, until one returns 200. It is safe for concurrent use.
+func (c *Cluster) request(method, path string, body []byte) (response []byte, err error) {
 	for _, addr := range c.addrs {
-		if answer, err = roundTrip(method, "http://"+addr+path, body); err == nil {
+		if response, err = roundTrip(method, "http://"+addr+path, body); err == nil {
 			break
 		}
 	}
-	return answer, err
+	return response, err
 }
 
 func roundTrip(method, url string, body []byte) ([]byte, error) {
@@ -91,20 +91,20 @@ func roundTrip(method, url string, body []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s", resp.Status, answer)
+		return nil, fmt.Errorf("%s: %s", resp.Status, response)
 	}
-	return answer, err
+	return response, err
 }
 
 func (c *Cluster) get(path string, v any) {
 	Eventually(c.t, "GET "+path, func() error {
-		answer, err := c.request(http.MethodGet, path, nil)
+		response, err := c.request(http.MethodGet, path, nil)
 		if err != nil {
 			return err
 		}
-		return json.Unmarshal(answer, v)
+		return json.Unmarshal(response, v)
 	})
 }
 
@@ -192,7 +192,7 @@ func (c *Cluster) logs() (all string) {
 	return all
 }
 
-// Metrics returns the metrics of all nodes that answer.
+// Metrics returns the metrics of all nodes that respond.
 func (c *Cluster) Metrics() (all string) {
 	for _, addr := range c.addrs {
 		text, _ := roundTrip(http.MethodGet, "http://"+addr+"/metrics", nil)

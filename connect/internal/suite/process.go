@@ -17,7 +17,7 @@ import (
 // patience bounds every wait. It is long, because the tests must hold on a loaded machine.
 const patience = 90 * time.Second
 
-// Eventually repeats f until it returns nil.
+// Eventually retries f until it returns nil.
 func Eventually(t testing.TB, what string, f func() error) {
 	t.Helper()
 	deadline := time.Now().Add(patience)

@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Proxy forwards TCP connections to a server, and loses or delays answers on demand.
+// Proxy forwards TCP connections to a server, and loses or delays responses on demand.
 type Proxy struct {
 	Addr string
-	// Answered counts the bytes from the server.
+	// Responded counts the bytes from the server.
 	Responded atomic.Int64
 
 	t     testing.TB
@@ -23,7 +23,7 @@ type Proxy struct {
 	delay atomic.Int64
 }
 
-// loss is an order to lose one answer.
+// loss is an order to lose one response.
 type loss struct {
 	marker []byte
 	done   chan struct{}
@@ -51,10 +51,10 @@ func NewProxy(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// Delay makes new connections as slow to answer as a distant server. It does not limit their bandwidth.
+// Delay makes new connections as slow to respond as a distant server. It does not limit their bandwidth.
 func (p *Proxy) Delay(roundTrip time.Duration) { p.delay.Store(int64(roundTrip)) }
 
-// LoseAnswer forwards the next request that contains marker, and cuts the connection when the server answers.
+// LoseResponse forwards the next request that contains marker, and cuts the connection when the server responds.
 // It returns after the cut.
 func (p *Proxy) LoseResponse(marker string) {
 	l := &loss{[]byte(marker), make(chan struct{})}
@@ -88,8 +88,8 @@ func (p *Proxy) serve(client net.Conn, target string) {
 			return true
 		})
 	})
-	forward(client, server, func(answer []byte) bool {
-		p.Responded.Add(int64(len(answer)))
+	forward(client, server, func(response []byte) bool {
+		p.Responded.Add(int64(len(response)))
 		l := matched.Load()
 		if l == nil || !p.next.CompareAndSwap(l, nil) {
 			return true
@@ -99,7 +99,7 @@ func (p *Proxy) serve(client net.Conn, target string) {
 	})
 }
 
-// forward copies until a connection fails or pass refuses a chunk. It then closes both connections.
+// forward copies until a connection fails or pass rejects a chunk. It then closes both connections.
 func forward(to, from net.Conn, pass func([]byte) bool) {
 	defer to.Close()
 	defer from.Close()

@@ -17,12 +17,12 @@ import (
 type System struct {
 	Connector string
 	Config    Map
-	// WrongCredentials replaces keys of Config. Denied is a part of the server's own answer to them.
+	// WrongCredentials replaces keys of Config. Denied is a part of the server's own response to them.
 	WrongCredentials Map
 	Denied           string
 	// Stop crashes the server. Start returns when it serves the same data at the same address again.
 	Stop, Start func()
-	// LoseAnswer returns after the server has acted on a request, and the answer was lost. See Proxy.
+	// LoseResponse returns after the server has acted on a request, and the response was lost. See Proxy.
 	LoseResponse func()
 	// Channel replaces keys of the channel's spec.
 	Channel Map
@@ -69,13 +69,13 @@ func (s Source) Run(t *testing.T) {
 	requireEachOnce(t, written, numbers)
 
 	t.Log("fault: half of the records cannot be events")
-	for i := range refusals {
+	for i := range rejections {
 		require.NoError(t, s.WriteBad())
 		require.NoError(t, s.Write([]int{written + i}))
 	}
-	ledger := c.WaitFor("the poison", func(l Ledger) bool { return l.Accepted >= written+2*refusals && l.Emitters[0].Pending == 0 })
-	require.Equal(t, refusals, ledger.Emitters[0].Poison)
-	require.Equal(t, written+refusals, ledger.Emitters[0].Delivered)
+	ledger := c.WaitFor("the poison", func(l Ledger) bool { return l.Accepted >= written+2*rejections && l.Emitters[0].Pending == 0 })
+	require.Equal(t, rejections, ledger.Emitters[0].Poison)
+	require.Equal(t, written+rejections, ledger.Emitters[0].Delivered)
 	if !s.Redelivers {
 		require.Zero(t, ledger.Duplicates, "the source read records again that its checkpoint covers")
 	}
@@ -90,8 +90,8 @@ func (s Source) number(t *testing.T, data []byte) int {
 	return record.N
 }
 
-// refusals is the number of bad records, and of the good ones between them.
-const refusals = 5
+// rejections is the number of bad records, and of the good ones between them.
+const rejections = 5
 
 // Sink proves that the destination has every event, and no other.
 type Sink struct {
@@ -100,9 +100,9 @@ type Sink struct {
 	Emitter Map
 	// Exact is set if each event must arrive once. Otherwise it may arrive again, under the same id.
 	Exact bool
-	// IDs returns the id of each event at the destination, with repeats. It must not use the connector's code.
+	// IDs returns the id of each event at the destination, with duplicates. It must not use the connector's code.
 	IDs func() []string
-	// Refused replaces keys of an Event, so that the destination cannot take it.
+	// Rejected replaces keys of an Event, so that the destination cannot take it.
 	Rejected Map
 }
 
@@ -129,19 +129,19 @@ func (s Sink) Run(t *testing.T) {
 
 	t.Log("fault: half of a batch is rejected")
 	var mixed []Map
-	for i := range refusals {
+	for i := range rejections {
 		mixed = append(mixed, Event(-1-i).With(s.Rejected), Event(written+i))
 	}
 	require.NoError(t, c.Send(mixed))
-	ledger := c.WaitFor("all results", func(l Ledger) bool { return l.Accepted == written+2*refusals && l.Emitters[0].Pending == 0 })
-	require.Equal(t, refusals, ledger.Emitters[0].Poison+ledger.Emitters[0].Dead)
+	ledger := c.WaitFor("all results", func(l Ledger) bool { return l.Accepted == written+2*rejections && l.Emitters[0].Pending == 0 })
+	require.Equal(t, rejections, ledger.Emitters[0].Poison+ledger.Emitters[0].Dead)
 
 	ids := s.IDs()
 	if !s.Exact {
 		slices.Sort(ids)
 		ids = slices.Compact(ids)
 	}
-	requireEachOnce(t, written+refusals, ids)
+	requireEachOnce(t, written+rejections, ids)
 }
 
 // requireEachOnce requires exactly the numbers from 0 to n-1, in any order.

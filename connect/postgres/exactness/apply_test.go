@@ -189,7 +189,7 @@ func TestTheCheckAndTheSinkNameATargetThatCannotBeExact(t *testing.T) {
 		}
 		m.openSource()
 		m.sink = sink
-		require.ErrorAs(t, m.change(`INSERT INTO t VALUES (1, 1)`), new(refused), want)
+		require.ErrorAs(t, m.change(`INSERT INTO t VALUES (1, 1)`), new(rejected), want)
 		require.NoError(t, sink.Close())
 	}
 }

@@ -20,10 +20,10 @@ import (
 
 // The outcomes of a seed. A refusal is followed by its reason.
 const (
-	outcomeEqual   = "equal"
-	outcomeBetter  = "equal to the source, where the subscription lost changes"
-	outcomeStopped = "stopped the subscription"
-	outcomeRefused = "rejected: "
+	outcomeEqual    = "equal"
+	outcomeBetter   = "equal to the source, where the subscription lost changes"
+	outcomeStopped  = "stopped the subscription"
+	outcomeRejected = "rejected: "
 )
 
 // Each seed is copied by the connector and by a subscription. Even seeds run on the oldest version, and odd ones on the newest.
@@ -61,19 +61,19 @@ func TestCopiesEqualThoseOfASubscriptionOrAreRefused(t *testing.T) {
 			})
 		}
 	})
-	counted, refusals := 0, 0
+	counted, rejections := 0, 0
 	for _, outcome := range slices.Sorted(maps.Keys(tally)) {
 		t.Logf("%4d %s", tally[outcome], outcome)
 		if outcome != outcomeStopped {
 			counted += tally[outcome]
 		}
-		if strings.HasPrefix(outcome, outcomeRefused) {
-			refusals += tally[outcome]
+		if strings.HasPrefix(outcome, outcomeRejected) {
+			rejections += tally[outcome]
 		}
 	}
-	t.Logf("%d changes; %d of %d seeds rejected", changes, refusals, counted)
+	t.Logf("%d changes; %d of %d seeds rejected", changes, rejections, counted)
 	if counted > 100 {
-		require.LessOrEqual(t, 5*refusals, counted, "more than a fifth of the seeds were rejected")
+		require.LessOrEqual(t, 5*rejections, counted, "more than a fifth of the seeds were rejected")
 	}
 }
 
@@ -118,7 +118,7 @@ func newRace(t *testing.T, db *pgtest.Server, seed uint64) *race {
 func (r *race) run() (outcome string) {
 	if failures, _ := r.pipe.check(); failures != "" {
 		require.NotContains(r.t, failures, "SQLSTATE", "a step of the check could not run")
-		r.stop = refused(failures)
+		r.stop = rejected(failures)
 	} else {
 		r.pipe.open()
 	}
@@ -134,8 +134,8 @@ func (r *race) run() (outcome string) {
 	if !r.catchUp() {
 		return outcomeStopped
 	}
-	if reason, ok := errors.AsType[refused](r.stop); ok {
-		return outcomeRefused + summary(string(reason))
+	if reason, ok := errors.AsType[rejected](r.stop); ok {
+		return outcomeRejected + summary(string(reason))
 	}
 	require.NoError(r.t, r.stop, "the connector stopped without a reason of its own")
 	if r.better {

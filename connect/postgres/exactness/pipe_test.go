@@ -175,9 +175,9 @@ const createBeat = `CREATE TABLE beat (n serial PRIMARY KEY);`
 func isBeat(r *plugin.Record) bool { return strings.HasSuffix(r.Event.Subject, ".beat") }
 
 // refused is a stop for which the connector has given a reason of its own, or a constraint's.
-type refused string
+type rejected string
 
-func (r refused) Error() string { return string(r) }
+func (r rejected) Error() string { return string(r) }
 
 // catchUp applies all changes up to the next beat. After an error, it can try the rest again.
 func (p *pipe) catchUp() error {
@@ -187,7 +187,7 @@ func (p *pipe) catchUp() error {
 	}
 	for _, r := range records {
 		if r.Poison != "" {
-			return refused(r.Poison)
+			return rejected(r.Poison)
 		}
 		p.seq++
 		p.waiting = append(p.waiting, &plugin.Delivery{Seq: p.seq, Event: r.Event})
@@ -198,7 +198,7 @@ func (p *pipe) catchUp() error {
 		case r.Status != plugin.StatusFailed:
 			p.waiting = p.waiting[1:]
 		case r.Failure == plugin.ClassPermanent:
-			return refused(r.Reason)
+			return rejected(r.Reason)
 		default:
 			return fmt.Errorf("%s: %s: %.300s", r.Failure, r.Reason, p.waiting[0].Event.Data)
 		}

@@ -160,8 +160,8 @@ func countRoundTrips(t *testing.T, target string) (addr string, trips *atomic.In
 		}
 		defer server.Close()
 		go func() { _, _ = io.Copy(server, client) }()
-		for answers := pgproto3.NewFrontend(server, nil); ; {
-			message, err := answers.Receive()
+		for responses := pgproto3.NewFrontend(server, nil); ; {
+			message, err := responses.Receive()
 			if err != nil {
 				return
 			}

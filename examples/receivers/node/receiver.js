@@ -18,7 +18,7 @@ function verify(secret, headers, body) {
 }
 
 // Awaits process(connection, event) unless the event was seen before. The effect and the mark commit together.
-// If a concurrent repeat commits first, the mark fails and the effect is rolled back.
+// If a concurrent duplicate commits first, the mark fails and the effect is rolled back.
 // connection must be a single connection that no other request uses, not a pool.
 async function once(connection, event, process) {
   await connection.query("BEGIN");

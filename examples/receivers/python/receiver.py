@@ -33,7 +33,7 @@ def verify(secret, headers, body):
 def once(connection, event, process):
     """Calls process(cursor, event) unless the event was seen before.
 
-    The effect and the mark commit together, so process must write through the cursor. If a concurrent repeat
+    The effect and the mark commit together, so process must write through the cursor. If a concurrent duplicate
     commits first, the mark fails and the effect is rolled back. No other thread may use the connection.
     """
     if getattr(connection, "autocommit", False) is True:

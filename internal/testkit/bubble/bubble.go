@@ -52,7 +52,7 @@ func Run(t *testing.T, name string, f func(*testing.T)) {
 
 var (
 	bubbleOfStack = regexp.MustCompile(`synctest bubble \d+\b`)
-	// These are the two goroutines of synctest itself, and the wait for a future that Raft left unanswered at its
+	// These are the two goroutines of synctest itself, and the wait for a future that Raft left unresolved at its
 	// shutdown (hashicorp/raft#498). Nothing can end that wait.
 	noLeak = regexp.MustCompile(`(?m)^(internal/synctest\.Run|testing/synctest\.testingSynctestTest|github\.com/hashicorp/raft\.\(\*deferError\)\.Error)\(`)
 )

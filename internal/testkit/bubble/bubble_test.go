@@ -13,9 +13,9 @@ func TestARequestWaitsInVirtualTime(t *testing.T) {
 	Test(t, func(t *testing.T) {
 		s := Server(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(24 * time.Hour) }))
 		began := time.Now()
-		answer, err := Client(t).Get(s.URL)
+		response, err := Client(t).Get(s.URL)
 		require.NoError(t, err)
-		require.NoError(t, answer.Body.Close())
+		require.NoError(t, response.Body.Close())
 		require.Equal(t, 24*time.Hour, time.Since(began).Round(time.Second))
 	})
 }

@@ -2,7 +2,7 @@
 //
 // POST /hook/NAME follows the steps of script NAME and then repeats the last one. Without a script it
 // responds with 200. PUT /control/NAME sets a script. GET /control/NAME returns the ids and times of all
-// requests received, answered or not. Signatures are not checked.
+// requests received, with or without a response. Signatures are not checked.
 package destination
 
 import (
@@ -17,19 +17,19 @@ import (
 	"time"
 )
 
-// Step is one behaviour. The zero value answers 200.
+// Step is one behaviour. The zero value returns 200.
 type Step struct {
 	// Times is the number of requests that this step handles; 0 means one.
 	Times int `json:"times,omitempty"`
-	// Status of the answer; 0 is 200.
+	// Status of the response; 0 is 200.
 	Status int `json:"status,omitempty"`
 	// RetryAfter is the literal header value. "date:5s" and "date:-5s" become a date relative to now.
 	RetryAfter string `json:"retry_after,omitempty"`
 	// Location is the target of a redirect.
 	Location string `json:"location,omitempty"`
-	// Body of the answer.
+	// Body of the response.
 	Body string `json:"body,omitempty"`
-	// Delay before the answer.
+	// Delay before the response.
 	Delay Duration `json:"delay,omitempty"`
 	// Fault is one of: hang (no response), drip (one byte per DripEvery), reset (RST before the response),
 	// reset_after (RST after the headers), close (disconnect without a response).
@@ -216,15 +216,15 @@ func (s Step) onConnection(w http.ResponseWriter, r *http.Request, stop <-chan s
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	const answer = "HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n"
+	const response = "HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n"
 	switch s.Fault {
 	case Drip:
 		every := time.Duration(s.DripEvery)
 		if every == 0 {
 			every = time.Second
 		}
-		for i := range len(answer) {
-			if _, err := io.WriteString(conn, answer[i:i+1]); err != nil {
+		for i := range len(response) {
+			if _, err := io.WriteString(conn, response[i:i+1]); err != nil {
 				return
 			}
 			if !wait(r.Context(), stop, every) {
@@ -232,8 +232,8 @@ func (s Step) onConnection(w http.ResponseWriter, r *http.Request, stop <-chan s
 			}
 		}
 	case ResetAfter:
-		_, _ = io.WriteString(conn, answer+"begun")
-		time.Sleep(5 * time.Millisecond) // so that the answer is read before the reset
+		_, _ = io.WriteString(conn, response+"begun")
+		time.Sleep(5 * time.Millisecond) // so that the response is read before the reset
 		reset(conn)
 	case Reset:
 		reset(conn)

@@ -105,7 +105,7 @@ func (p *Process) ListenPacket(addr string) (_ net.PacketConn, err error) {
 	return c, nil
 }
 
-// Dial implements vnet.Network. Like TCP, it tries again each second while it gets no answer.
+// Dial implements vnet.Network. Like TCP, it tries again each second while it gets no response.
 func (p *Process) Dial(ctx context.Context, d *net.Dialer, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -135,7 +135,7 @@ func (p *Process) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	return p.Dial(ctx, &net.Dialer{Timeout: 30 * time.Second}, addr)
 }
 
-// connect returns neither a connection nor an error if nobody answers.
+// connect returns neither a connection nor an error if nobody responds.
 func (p *Process) connect(to netip.AddrPort) (*conn, error) {
 	n := p.net
 	n.mu.Lock()

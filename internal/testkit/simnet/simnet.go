@@ -59,7 +59,7 @@ func (n *Net) Cut(from, to netip.Addr) (heal func()) {
 	}
 }
 
-// dropIdle ends the connections that a silent link leaves without an answer to their keep-alive.
+// dropIdle ends the connections that a silent link leaves without a response to their keep-alive.
 func (n *Net) dropIdle(l link) {
 	for c := range n.conns {
 		if (c.link() == l || c.peer.link() == l) && !c.peer.in.holds() {

@@ -145,7 +145,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	return nil
 }
 
-// packetConn is a UDP socket. Its reader must have room for a whole packet.
+// packetConn is a UDP socket. Its reader must have space for a whole packet.
 type packetConn struct {
 	owner *Process
 	addr  netip.AddrPort

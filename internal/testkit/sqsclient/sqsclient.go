@@ -1,4 +1,4 @@
-// Package sqsclient is a thin SQS client for tests and benchmarks. Unlike an SDK it checks no parameter and repeats no
+// Package sqsclient is a thin SQS client for tests and benchmarks. Unlike an SDK it checks no parameter and retries no
 // request. Amazon's own code signs for it.
 package sqsclient
 
@@ -72,7 +72,7 @@ type Message struct {
 
 var signer = v4.NewSigner()
 
-// Call sets QueueUrl and QueueName. The text of a refusal begins with its code.
+// Call sets QueueUrl and QueueName. The text of a rejection begins with its code.
 func (c Client) Call(ctx context.Context, action string, in In) (out Out, err error) {
 	all := In{"QueueUrl": c.Queue, "QueueName": c.Queue}
 	maps.Copy(all, in)
@@ -85,13 +85,13 @@ func (c Client) Call(ctx context.Context, action string, in In) (out Out, err er
 		"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}, "Amz-Sdk-Invocation-Id": {cmp.Or(c.Invocation, rand.Text())},
 	}
 	Sign(r, cmp.Or(c.Key, AllRoles), body, time.Now())
-	answer, err := c.HTTP.Do(r)
+	response, err := c.HTTP.Do(r)
 	if err != nil {
 		return out, err
 	}
-	defer answer.Body.Close()
-	if body, err = io.ReadAll(answer.Body); err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s %d: %s", answer.Header.Get("X-Amzn-Query-Error"), answer.StatusCode, body)
+	defer response.Body.Close()
+	if body, err = io.ReadAll(response.Body); err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s %d: %s", response.Header.Get("X-Amzn-Query-Error"), response.StatusCode, body)
 	}
 	if err == nil {
 		err = json.Unmarshal(body, &out)

@@ -32,7 +32,7 @@ const Audience = "penstock"
 type Issuer struct {
 	URL    string
 	CAFile string
-	Down   atomic.Bool // while set, the issuer drops every request without an answer
+	Down   atomic.Bool // while set, the issuer drops every request without a response
 
 	t      testing.TB
 	client *http.Client
@@ -98,12 +98,12 @@ func (i *Issuer) Login(name string, groups ...string) string {
 	})
 	require.NoError(i.t, err)
 	defer resp.Body.Close()
-	var answer struct {
+	var response struct {
 		IDToken string `json:"id_token"`
 	}
-	require.NoError(i.t, json.NewDecoder(resp.Body).Decode(&answer))
-	require.NotEmpty(i.t, answer.IDToken)
-	return answer.IDToken
+	require.NoError(i.t, json.NewDecoder(resp.Body).Decode(&response))
+	require.NotEmpty(i.t, response.IDToken)
+	return response.IDToken
 }
 
 // Sign returns a token for the subject "ada" that is valid for an hour. The given claims override these

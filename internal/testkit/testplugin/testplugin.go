@@ -36,7 +36,7 @@ type Config struct {
 	Fault     string
 	Exactness plugin.Exactness
 	WindowMs  uint64
-	// Password is refused, and quoted, if it starts with "wrong".
+	// Password is rejected, and quoted, if it starts with "wrong".
 	Password string
 	// Journal is a file that gets a line for each Open, Prepare and delivered event.
 	Journal string
@@ -87,7 +87,7 @@ func (s *sink) Open(_ context.Context, in *plugin.Instance) (plugin.Sink, error)
 
 func (s *sink) Close() error { return nil }
 
-// Prepare refuses a schema that contains the word "narrow".
+// Prepare rejects a schema that contains the word "narrow".
 func (s *sink) Prepare(_ context.Context, v *plugin.SchemaVersion) error {
 	if bytes.Contains(v.JsonSchema, []byte("narrow")) {
 		return plugin.Permanent(errors.New("the column would lose data"))
@@ -95,7 +95,7 @@ func (s *sink) Prepare(_ context.Context, v *plugin.SchemaVersion) error {
 	return s.note("prepare:" + v.DataSchema)
 }
 
-// Deliver always fails the event with the id "poison", and fails "busy" and "refused" once.
+// Deliver always fails the event with the id "poison", and fails "busy" and "rejected" once.
 func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*plugin.Result, err error) {
 	if s.Fault != "" {
 		return misbehave(s.Fault, batch), nil

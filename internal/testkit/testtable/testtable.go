@@ -27,8 +27,8 @@ type Fault int32
 // The faults of a Server.
 const (
 	None        Fault = iota
-	Unavailable       // answer 503
-	Silent            // never answer
+	Unavailable       // return 503
+	Silent            // never respond
 )
 
 // Server has one table with the keys pk and sk.

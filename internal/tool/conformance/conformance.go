@@ -1,6 +1,6 @@
 // Package conformance tests a plugin against the protocol, through the same host that a node uses.
 //
-// It sees only the plugin's answers. So it cannot tell whether an event has really reached the destination.
+// It sees only the plugin's responses. So it cannot tell whether an event has really reached the destination.
 package conformance
 
 import (
@@ -106,7 +106,7 @@ func (s *suite) run(ctx context.Context, role string, own []rule) (results []Res
 		{"makes the handshake", s.restart},
 		{"reports its health and gauges", s.healthy},
 		{"describes itself without secrets", s.describes},
-		{"rejects an unknown setting", s.refusesUnknownSetting},
+		{"rejects an unknown setting", s.rejectsUnknownSetting},
 		{"passes its own check", s.passesCheck},
 	}
 	for _, r := range append(common, own...) {
@@ -141,7 +141,7 @@ func (s *suite) describes(ctx context.Context) (err error) {
 	return s.description.Validate()
 }
 
-func (s *suite) refusesUnknownSetting(ctx context.Context) error {
+func (s *suite) rejectsUnknownSetting(ctx context.Context) error {
 	in := proto.CloneOf(s.process.Instance)
 	members := strings.TrimPrefix(string(in.Config), "{")
 	if members != "}" {
@@ -156,8 +156,8 @@ func (s *suite) refusesUnknownSetting(ctx context.Context) error {
 }
 
 func (s *suite) passesCheck(ctx context.Context) error {
-	answer, err := pluginv1.NewConnectorClient(s.process).Check(ctx, s.process.Instance)
-	for _, f := range answer.GetFindings() {
+	response, err := pluginv1.NewConnectorClient(s.process).Check(ctx, s.process.Instance)
+	for _, f := range response.GetFindings() {
 		if !f.Ok {
 			return s.process.Text(f.Subject + ": " + f.Detail).Quote(errors.New("a finding fails"))
 		}

@@ -25,7 +25,7 @@ func (s *sinkSuite) rules() []rule {
 	return []rule{
 		{"opens, and prepares a schema twice if it prepares any", s.open},
 		{"delivers a batch", s.delivers},
-		{"takes a duplicate batch", s.takesRepeat},
+		{"takes a duplicate batch", s.takesDuplicate},
 		{"takes a part of that batch after a crash", s.takesPartAfterCrash},
 		{"takes concurrent batches", s.takesConcurrent},
 		{"decides on each unusual event", s.decidesUnusual},
@@ -55,14 +55,14 @@ func (s *sinkSuite) newBatch(events int) *plugin.SinkBatch {
 
 // expect delivers the batch, and fails at the first result that good rejects.
 func (s *sinkSuite) expect(ctx context.Context, batch *plugin.SinkBatch, want string, good func(*plugin.Result) bool) error {
-	answer, err := pluginv1.NewSinkClient(s.process).Deliver(ctx, batch)
+	response, err := pluginv1.NewSinkClient(s.process).Deliver(ctx, batch)
 	if err != nil {
 		return err
 	}
-	if err := answer.Validate(batch); err != nil {
+	if err := response.Validate(batch); err != nil {
 		return err
 	}
-	for i, r := range answer.Results {
+	for i, r := range response.Results {
 		if !good(r) {
 			return fmt.Errorf("event %d: want %s, got %s", i, want, s.process.Text(r.String()).For(true))
 		}
@@ -74,8 +74,8 @@ func (s *sinkSuite) expectStatus(ctx context.Context, batch *plugin.SinkBatch, w
 	return s.expect(ctx, batch, want.String(), func(r *plugin.Result) bool { return r.Status == want })
 }
 
-// expectRepeat demands "already there" only from a sink with marks, because the others may be unable to tell.
-func (s *sinkSuite) expectRepeat(ctx context.Context, batch *plugin.SinkBatch) error {
+// expectDuplicate demands "already there" only from a sink with marks, because the others may be unable to tell.
+func (s *sinkSuite) expectDuplicate(ctx context.Context, batch *plugin.SinkBatch) error {
 	if s.description.Exactness == plugin.ExactnessTransaction {
 		return s.expectStatus(ctx, batch, plugin.StatusAlreadyThere)
 	}
@@ -87,7 +87,7 @@ func (s *sinkSuite) delivers(ctx context.Context) error {
 	return s.expectStatus(ctx, s.first, plugin.StatusDelivered)
 }
 
-func (s *sinkSuite) takesRepeat(ctx context.Context) error { return s.expectRepeat(ctx, s.first) }
+func (s *sinkSuite) takesDuplicate(ctx context.Context) error { return s.expectDuplicate(ctx, s.first) }
 
 func (s *sinkSuite) takesPartAfterCrash(ctx context.Context) error {
 	if err := s.restart(ctx); err != nil {
@@ -100,7 +100,7 @@ func (s *sinkSuite) takesPartAfterCrash(ctx context.Context) error {
 	part.Deliveries = part.Deliveries[3:6]
 	part.Partial = true
 	part.Replay = true
-	return s.expectRepeat(ctx, part)
+	return s.expectDuplicate(ctx, part)
 }
 
 // takesConcurrent sends the oldest batch last. That catches a sink whose only mark is the highest sequence number.

@@ -26,7 +26,7 @@ func (s *sourceSuite) rules() []rule {
 	s.offsets = map[string]*plugin.Offset{}
 	return []rule{
 		{"opens without a checkpoint", s.open},
-		{"returns an uncommitted record again after a crash, with the same id", s.repeatsUncommitted},
+		{"returns an uncommitted record again after a crash, with the same id", s.resendsUncommitted},
 		{"resumes after an acknowledged record without a gap", s.resumes},
 		{"returns an empty batch when it has no records", s.drains},
 		{"stays healthy and stops when asked", s.stops},
@@ -110,7 +110,7 @@ func (s *sourceSuite) comesAgain(ctx context.Context, want *plugin.Record) error
 	return err
 }
 
-func (s *sourceSuite) repeatsUncommitted(ctx context.Context) error {
+func (s *sourceSuite) resendsUncommitted(ctx context.Context) error {
 	batch, err := s.nextRecord(ctx)
 	if err != nil {
 		return err

@@ -1,5 +1,5 @@
 // Package demo is the sample shop of "penstock dev --demo": two channels, gentle traffic, and a receiver for their
-// webhooks. The receiver refuses refunds until the user mends it, so that there is something to see and to repair.
+// webhooks. The receiver rejects refunds until the user fixes it, so that there is something to see and to repair.
 package demo
 
 import (
@@ -44,7 +44,7 @@ func (d *Demo) Close() { _ = d.listener.Close() } // Run may have closed it
 
 func (d *Demo) url() string { return "http://" + d.listener.Addr().String() }
 
-// Guide tells the user what fails and how to mend it.
+// Guide tells the user what fails and how to fix it.
 func (d *Demo) Guide() string {
 	return fmt.Sprintf(`demo: a shop sends a few events a second, and its destination orders/billing rejects refunds
   see what is wrong:     penstock status

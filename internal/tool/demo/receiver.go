@@ -8,9 +8,9 @@ import (
 
 const refund = "order.refunded"
 
-// Receiver takes every webhook, but /billing refuses refunds until a POST to /fix, and again after one to /break. It is
+// Receiver takes every webhook, but /billing rejects refunds until a POST to /fix, and again after one to /break. It is
 // safe for concurrent use.
-type Receiver struct{ mended atomic.Bool }
+type Receiver struct{ fixed atomic.Bool }
 
 // ServeHTTP reads no body.
 func (r *Receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
@@ -19,12 +19,12 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		w.Header().Set("Allow", http.MethodPost)
 		http.Error(w, "use POST, as in: curl -X POST http://"+q.Host+"/fix", http.StatusMethodNotAllowed)
 	case path == "/fix":
-		r.mended.Store(true)
+		r.fixed.Store(true)
 		fmt.Fprintln(w, "billing now takes refunds; next: penstock dlq replay --channel orders --emitter billing --wait")
 	case path == "/break":
-		r.mended.Store(false)
+		r.fixed.Store(false)
 		fmt.Fprintln(w, "billing rejects refunds again")
-	case path == "/billing" && q.Header.Get("Ce-Type") == refund && !r.mended.Load():
+	case path == "/billing" && q.Header.Get("Ce-Type") == refund && !r.fixed.Load():
 		http.Error(w, "refunds are not enabled for this account", http.StatusUnprocessableEntity)
 	case path != "/billing" && path != "/crm" && path != "/tracking":
 		http.NotFound(w, q)

@@ -15,7 +15,7 @@ import (
 // handshakeTimeout is below the timeout of a request, so that the request fails with the cause.
 const handshakeTimeout = 10 * time.Second
 
-// connect creates the clients. They use node ids as host names, so TLS verifies that the right node answers.
+// connect creates the clients. They use node ids as host names, so TLS verifies that the right node responds.
 func (d *drill) connect(s Secrets) (err error) {
 	d.roots = x509.NewCertPool()
 	d.roots.AppendCertsFromPEM(s.TLS["ca.pem"])

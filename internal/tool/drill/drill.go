@@ -137,7 +137,7 @@ func Run(ctx context.Context, p Platform, cfg Config) Report {
 	return report
 }
 
-// await repeats check until it succeeds. After d.Wait it returns the last error.
+// await retries check until it succeeds. After d.Wait it returns the last error.
 func (d *drill) await(ctx context.Context, goal string, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d.Wait)
 	defer cancel()

@@ -26,7 +26,7 @@ type producer struct {
 	invalid      uint64 // the part that must end as poison
 }
 
-// send repeats one request with the same ids until it is acknowledged, so no outcome stays unknown.
+// send retries one request with the same ids until it is acknowledged, so no outcome stays unknown.
 func (d *drill) send(ctx context.Context, eventType string) error {
 	var events []string
 	for i := range uint64(requestEvents) {

@@ -46,7 +46,7 @@ type Config struct {
 	Fresh bool
 	// EventSource, EventType and EventKey wrap plain JSON; empty: the channel's.
 	EventSource, EventType, EventKey string
-	// RetryFor bounds how long one request is repeated. Default 2m.
+	// RetryFor bounds how long one request is retried. Default 2m.
 	RetryFor time.Duration
 	// Progress, when set, is called after each request.
 	Progress func(Summary)
@@ -61,7 +61,7 @@ type Summary struct {
 	Duplicates uint64 `json:"duplicates"`
 	Conflicts  uint64 `json:"conflicts,omitempty"` // duplicates whose content differs from the first event with their id
 	Poisoned   uint64 `json:"poisoned"`
-	Retries    uint64 `json:"retries"` // requests repeated
+	Retries    uint64 `json:"retries"` // requests retried
 	Unknown    uint64 `json:"unknown"` // events of the request that was given up with its outcome unknown
 	Bytes      uint64 `json:"bytes"`
 	LastIndex  uint64 `json:"last_index"`
@@ -286,7 +286,7 @@ func (f *Feed) count(res apitype.SendResult, records []record) {
 	}
 }
 
-// request sends until there is a definite answer, for at most RetryFor.
+// request sends until there is a definite response, for at most RetryFor.
 func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype.SendResult, error) {
 	body, contentType := encode(records)
 	o := client.SendOptions{IdempotencyKey: b.key(records, body), Header: http.Header{}}
@@ -306,7 +306,7 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 		o.Offset = &end
 	}
 	var res apitype.SendResult
-	err := f.repeat(ctx, func() (err error) {
+	err := f.retry(ctx, func() (err error) {
 		res, err = f.sender.Send(ctx, f.cfg.Channel, body, contentType, o)
 		return err
 	})
@@ -317,15 +317,15 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 }
 
 func (f *Feed) offset(ctx context.Context, partition string) (o apitype.SourceOffset, ok bool, err error) {
-	err = f.repeat(ctx, func() (err error) {
+	err = f.retry(ctx, func() (err error) {
 		o, ok, err = f.sender.Offset(ctx, f.cfg.Channel, f.cfg.Source, partition)
 		return err
 	})
 	return o, ok, err
 }
 
-// repeat calls until it works, fails for good, or RetryFor is over.
-func (f *Feed) repeat(ctx context.Context, call func() error) error {
+// retry calls until it works, fails for good, or RetryFor is over.
+func (f *Feed) retry(ctx context.Context, call func() error) error {
 	var retries uint64
 	return client.Retry{For: f.cfg.RetryFor, Waiting: f.cfg.Waiting}.Do(ctx, func() error {
 		f.summary.Retries += retries
@@ -366,7 +366,7 @@ func (b *batch) key(records []record, body []byte) string {
 	return "send-" + hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// locate names the file and line of the event a node refused.
+// locate names the file and line of the event a node rejected.
 func (b *batch) locate(records []record, err error) error {
 	p, ok := client.AsProblem(err)
 	if ok && p.Kind() == "bad-event" && len(records) == 1 && records[0].manyLines() {

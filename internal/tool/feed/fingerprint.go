@@ -45,23 +45,23 @@ func (f *Feed) storeFingerprint(ctx context.Context, p fingerprint) error {
 		return nil
 	}
 	body, contentType := encode(nil)
-	err := f.repeat(ctx, func() error {
+	err := f.retry(ctx, func() error {
 		_, err := f.sender.Send(ctx, f.cfg.Channel, body, contentType, client.SendOptions{
 			Source: f.cfg.Source, Partition: f.cfg.Partition + fingerprintSuffix,
 			Offset: &apitype.SourceOffset{Position: uint64(p)},
 		})
 		return err
 	})
-	if err != nil && !noRoomForFingerprint(err) {
+	if err != nil && !noSpaceForFingerprint(err) {
 		return fmt.Errorf("store the fingerprint of source %q: %w", f.cfg.Source, err)
 	}
 	f.stored = p
 	return nil
 }
 
-// noRoomForFingerprint reports whether the partition's name is too long for the suffix, or the channel is at
+// noSpaceForFingerprint reports whether the partition's name is too long for the suffix, or the channel is at
 // its limit of offsets. Such a source works without a fingerprint.
-func noRoomForFingerprint(err error) bool {
+func noSpaceForFingerprint(err error) bool {
 	p, ok := client.AsProblem(err)
 	return ok && (p.Status == http.StatusBadRequest || p.Status == http.StatusConflict)
 }

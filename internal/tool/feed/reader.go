@@ -17,7 +17,7 @@ type kind uint8
 const (
 	linePlain      kind = iota // one line of NDJSON, wrapped by the node
 	lineCloudEvent             // one line that is a CloudEvent and keeps its id
-	lineCut                    // an invalid last line without newline; sent alone, so that the node refuses only it
+	lineCut                    // an invalid last line without newline; sent alone, so that the node rejects only it
 	whole                      // a file that is one event
 )
 

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// maxAnswer bounds the body of an answer.
-const maxAnswer = 1 << 20
+// maxResponse bounds the body of a response.
+const maxResponse = 1 << 20
 
 // conn is one HTTP/1.1 connection with at most one request under way. It is opened again after an error.
 type conn struct {
@@ -24,7 +24,7 @@ type conn struct {
 	body    []byte
 }
 
-type answer struct {
+type response struct {
 	status int
 	body   []byte // until the next round trip
 }
@@ -51,32 +51,32 @@ func (c *conn) close() {
 }
 
 // roundTrip sends one request. After an error, wrote reports whether the node may have received it.
-func (c *conn) roundTrip(raw []byte) (a answer, wrote bool, err error) {
+func (c *conn) roundTrip(raw []byte) (a response, wrote bool, err error) {
 	_ = c.conn.SetDeadline(time.Now().Add(c.timeout))
 	if _, err := c.conn.Write(raw); err != nil {
 		// The body is incomplete, so the node will not act on it.
 		c.close()
-		return answer{}, false, err
+		return response{}, false, err
 	}
 	resp, err := http.ReadResponse(c.in, nil)
 	if err != nil {
 		c.close()
-		return answer{}, true, err
+		return response{}, true, err
 	}
-	if n := resp.ContentLength; n >= 0 && n <= maxAnswer {
+	if n := resp.ContentLength; n >= 0 && n <= maxResponse {
 		if int64(cap(c.body)) < n {
 			c.body = make([]byte, n)
 		}
 		c.body = c.body[:n]
 		_, err = io.ReadFull(resp.Body, c.body)
 	} else {
-		c.body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
-		if err == nil && len(c.body) > maxAnswer {
+		c.body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
+		if err == nil && len(c.body) > maxResponse {
 			err = errors.New("response body is too large")
 		}
 	}
 	if err != nil || resp.Close {
 		c.close()
 	}
-	return answer{resp.StatusCode, c.body}, true, err
+	return response{resp.StatusCode, c.body}, true, err
 }

@@ -29,7 +29,7 @@ type node struct {
 	tokens map[string]int // the number of requests for each authorization
 }
 
-func startNode(t *testing.T, answer func(w http.ResponseWriter, n int)) *node {
+func startNode(t *testing.T, respond func(w http.ResponseWriter, n int)) *node {
 	t.Helper()
 	s := &node{ids: map[string]int{}, tokens: map[string]int{}}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -45,7 +45,7 @@ func startNode(t *testing.T, answer func(w http.ResponseWriter, n int)) *node {
 		s.events = append(s.events, events...)
 		s.tokens[r.Header.Get("Authorization")]++
 		s.mu.Unlock()
-		answer(w, len(events))
+		respond(w, len(events))
 	}))
 	t.Cleanup(s.Close)
 	return s

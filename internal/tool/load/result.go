@@ -11,7 +11,7 @@ import (
 
 // Result holds the measurements of a run. Each event is counted exactly once:
 //
-//	events = accepted + duplicates + refused + unknown + not_sent
+//	events = accepted + duplicates + rejected + unknown + not_sent
 type Result struct {
 	Channel     string  `json:"channel"`
 	Payload     string  `json:"payload"`

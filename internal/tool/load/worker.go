@@ -10,8 +10,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// refusedPause keeps a closed loop from spinning on a node that refuses.
-const refusedPause = 5 * time.Millisecond
+// rejectedPause keeps a closed loop from spinning on a node that rejects every request.
+const rejectedPause = 5 * time.Millisecond
 
 // worker has one request under way at a time.
 type worker struct {
@@ -45,11 +45,11 @@ func (w *worker) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		refused := !w.send(ctx, c, n, due)
+		rejected := !w.send(ctx, c, n, due)
 		w.r.idle <- c
-		if refused && w.r.every == 0 {
+		if rejected && w.r.every == 0 {
 			select {
-			case <-time.After(refusedPause):
+			case <-time.After(rejectedPause):
 			case <-ctx.Done():
 				return
 			}
@@ -87,7 +87,7 @@ func (w *worker) send(ctx context.Context, c *conn, n int64, due time.Time) (ok 
 		w.record(now, sent, due)
 		return w.accepted(a, events)
 	}
-	return w.refused(a, events)
+	return w.rejected(a, events)
 }
 
 func (w *worker) record(now, sent, due time.Time) {
@@ -100,7 +100,7 @@ func (w *worker) record(now, sent, due time.Time) {
 	_ = w.latency.RecordValue(max(now.Sub(due).Microseconds(), 1))
 }
 
-func (w *worker) accepted(a answer, events int64) bool {
+func (w *worker) accepted(a response, events int64) bool {
 	var body struct{ Accepted, Duplicates, Poisoned int64 }
 	if err := json.Unmarshal(a.body, &body); err != nil || body.Accepted+body.Duplicates != events {
 		w.tally.Unknown += events
@@ -114,7 +114,7 @@ func (w *worker) accepted(a answer, events int64) bool {
 	return true
 }
 
-func (w *worker) refused(a answer, events int64) bool {
+func (w *worker) rejected(a response, events int64) bool {
 	var problem struct{ Type, Committed string }
 	_ = json.Unmarshal(a.body, &problem)
 	if problem.Committed != "no" {

@@ -109,7 +109,7 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	if !f.writable() {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: fs.ErrPermission}
 	}
-	if !f.fs.room(f.n, off+int64(len(p))) {
+	if !f.fs.hasSpace(f.n, off+int64(len(p))) {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: syscall.ENOSPC}
 	}
 	f.n.writeAt(p, off)
@@ -128,7 +128,7 @@ func (f *file) Write(p []byte) (int, error) {
 	if f.flag&os.O_APPEND != 0 {
 		f.pos = int64(len(f.n.data))
 	}
-	if !f.fs.room(f.n, f.pos+int64(len(p))) {
+	if !f.fs.hasSpace(f.n, f.pos+int64(len(p))) {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: syscall.ENOSPC}
 	}
 	f.n.writeAt(p, f.pos)

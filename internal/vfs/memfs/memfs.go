@@ -66,8 +66,8 @@ func (n *node) bytes() (sum int64) {
 	return sum
 }
 
-// room reports whether a file may grow to size.
-func (f *FS) room(n *node, size int64) bool {
+// hasSpace reports whether a file may grow to size.
+func (f *FS) hasSpace(n *node, size int64) bool {
 	grow := size - int64(len(n.data))
 	return grow <= 0 || f.capacity == 0 || grow <= f.free()
 }

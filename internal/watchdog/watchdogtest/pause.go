@@ -32,7 +32,7 @@ func Run(t *testing.T, operation func(disk func())) {
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), child+"=1")
-	answer, err := cmd.StdinPipe()
+	response, err := cmd.StdinPipe()
 	check(t, err)
 	out, err := cmd.StdoutPipe()
 	check(t, err)
@@ -54,7 +54,7 @@ func Run(t *testing.T, operation func(disk func())) {
 	time.Sleep(Pause)
 	check(t, cmd.Process.Signal(syscall.SIGCONT))
 	time.Sleep(Limit / 4) // time for a timer that was due during the pause
-	check(t, answer.Close())
+	check(t, response.Close())
 	_, err = io.Copy(all, lines)
 	check(t, err)
 	if err := cmd.Wait(); err != nil {
@@ -65,7 +65,7 @@ func Run(t *testing.T, operation func(disk func())) {
 	}
 }
 
-// waitForParent is a disk that answers once stdin is closed.
+// waitForParent is a disk that responds once stdin is closed.
 func waitForParent() {
 	_, _ = os.Stdout.WriteString(stalled + "\n")
 	_, _ = io.Copy(io.Discard, os.Stdin)

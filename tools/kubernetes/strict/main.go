@@ -1,5 +1,5 @@
 // Command strict decodes the manifests on standard input into the Go types of the Kubernetes API and of the
-// Prometheus Operator. It fails on unknown kinds, on unknown or repeated fields, and on wrong types. helm lint
+// Prometheus Operator. It fails on unknown kinds, on unknown or duplicate fields, and on wrong types. helm lint
 // accepts most of these.
 package main
 

@@ -1,6 +1,6 @@
 // Package s3 implements bucket.Store for Amazon S3 and compatible servers. It needs PutObject with If-None-Match
 // and If-Match, GetObject, DeleteObject and ListObjectsV2. The SDK's retries are off, because package bucket
-// repeats and counts requests itself.
+// retries and counts requests itself.
 package s3
 
 import (
@@ -88,7 +88,7 @@ func (s *Store) Put(ctx context.Context, key string, data []byte, ifVersion stri
 	return versionOf(out.ETag)
 }
 
-// versionOf refuses an answer without an ETag, which may come from a proxy and not from the store.
+// versionOf rejects a response without an ETag, which may come from a proxy and not from the store.
 func versionOf(etag *string) (string, error) {
 	if aws.ToString(etag) == "" {
 		return "", fmt.Errorf("%w: the response has no ETag", bucket.ErrRejected)
@@ -145,7 +145,7 @@ func (s *Store) List(ctx context.Context, prefix, page string) (objects []bucket
 	return objects, aws.ToString(out.NextContinuationToken), nil
 }
 
-// classify finds the definite answers. A 409 is none: two conditional writes overlapped, and either may win. Nor
+// classify finds the definite responses. A 409 is none: two conditional writes overlapped, and either may win. Nor
 // does a bare 404 mean that an object is missing, because a proxy may have sent it.
 func classify(err error) error {
 	var response *awshttp.ResponseError

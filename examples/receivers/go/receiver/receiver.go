@@ -111,7 +111,7 @@ func isJSON(contentType string) bool {
 }
 
 // Once calls process unless the event was seen before. The effect and the mark commit together, so process
-// must write through tx. If a concurrent repeat commits first, the mark fails and the effect is rolled back.
+// must write through tx. If a concurrent duplicate commits first, the mark fails and the effect is rolled back.
 func Once(ctx context.Context, db *sql.DB, e Event, process func(context.Context, *sql.Tx, Event) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 const fillerName = "penstock-drill-filler"
 
-// Fill writes a file into dir until the file system is full. It refuses a file system larger than limit bytes,
+// Fill writes a file into dir until the file system is full. It rejects a file system larger than limit bytes,
 // because some storage classes hand out a directory on the host's own disk.
 func Fill(dir string, limit uint64) error {
 	var stat syscall.Statfs_t
@@ -28,7 +28,7 @@ func Fill(dir string, limit uint64) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	// A file system may refuse a large write and still have room for small ones.
+	// A file system may reject a large write and still have space for small ones.
 	chunk := make([]byte, 4<<20)
 	for written := uint64(0); len(chunk) > 0; {
 		if written > limit {

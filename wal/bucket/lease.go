@@ -10,11 +10,12 @@ import (
 // Claimed returns the head with which this writer claimed the log.
 func (w *Writer) Claimed() Head { return w.claimed }
 
-// Tenure returns the time for which no other process will claim the log. It is negative if one may have done so.
+// LeaseRemaining returns what is left of the bucket lease: the time for which no other process will claim the log. It is
+// negative if one may have done so.
 //
 // A claim replaces one particular version of the head, which the follower has seen for takeOverAfter. That version
 // is no older than our last successful beat. The promise needs clocks that run at about the same rate, so only
-// leases may rely on it.
+// owner leases may rely on it.
 func (w *Writer) LeaseRemaining() time.Duration { return takeOverAfter - w.sinceBeat() }
 
 func (w *Writer) sinceBeat() time.Duration {
@@ -74,7 +75,7 @@ func (w *Writer) timeAfter(last time.Time) time.Time {
 	return last.Add(w.sinceBeat())
 }
 
-// Release lets a follower take over at once, and closes the writer. The caller must no longer rely on Tenure.
+// Release lets a follower take over at once, and closes the writer. The caller must no longer rely on LeaseRemaining.
 func (w *Writer) Release(ctx context.Context) error {
 	defer w.Close()
 	defer context.AfterFunc(ctx, func() { w.stop(ErrClosed) })()

@@ -9,8 +9,8 @@ import (
 	"penstock/internal/fairshare"
 )
 
-// room returns ErrFull if n more bytes of a channel do not fit, even after checking for deleted files and compacting.
-func (v *Volume) room(channel string, n int64) error {
+// checkSpace returns ErrFull if n more bytes of a channel do not fit, even after checking for deleted files and compacting.
+func (v *Volume) checkSpace(channel string, n int64) error {
 	if v.over(channel, n) == "" {
 		return nil
 	}
@@ -29,7 +29,7 @@ func (v *Volume) room(channel string, n int64) error {
 	return nil
 }
 
-// over returns the name of the limit whose share n more bytes of a channel would exceed, or "".
+// over returns the name of the limit whose quota n more bytes of a channel would exceed, or "".
 func (v *Volume) over(channel string, n int64) string {
 	own, file := v.bytesOf(channel), v.cfg.SegmentBytes
 	// A sealed file counts as a full one, because it takes no more records.
@@ -68,14 +68,14 @@ func (v *Volume) largest(channel string, n int64) string {
 	return channel
 }
 
-// makeRoom frees space for n bytes of a channel. The largest holder loses its records in the oldest file that has any.
-// makeRoom holds no lock while Discard runs.
-func (v *Volume) makeRoom(ctx context.Context, channel string, n int64) error {
+// freeSpace frees space for n bytes of a channel. The largest channel loses its records in the oldest file that has any.
+// freeSpace holds no lock while Discard runs.
+func (v *Volume) freeSpace(ctx context.Context, channel string, n int64) error {
 	v.dropMu.Lock()
 	defer v.dropMu.Unlock()
 	v.mu.Lock()
 	bound, loser := v.over(channel, n), v.largest(channel, n)
-	if bound == "" { // another drop has made room
+	if bound == "" { // another drop has freed space
 		v.mu.Unlock()
 		return nil
 	}
