@@ -143,7 +143,7 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 		}, "the third seed is named")
 		require.Empty(t, nodes[0].c.Status().ClusterID)
 
-		// Once the third runs, they are refused. The third does not lead alone.
+		// Once the third runs, they are rejected. The third does not lead alone.
 		nodes[2].start()
 		nodes[0].requireFatal(10*time.Second, datadir.ExitForeign)
 		nodes[1].requireFatal(10*time.Second, datadir.ExitForeign)
@@ -155,7 +155,7 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 }
 
 // A node that lost its disk and came back under its id.
-func TestWipedNodeIsRefusedWithTheRemedy(t *testing.T) {
+func TestWipedNodeIsRejectedWithTheRemedy(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -181,7 +181,7 @@ func TestWipedNodeIsRefusedWithTheRemedy(t *testing.T) {
 }
 
 // An older copy of the directory has a lower incarnation than the peers remember.
-func TestRestoredDirectoryIsRefused(t *testing.T) {
+func TestRestoredDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -207,7 +207,7 @@ func TestRestoredDirectoryIsRefused(t *testing.T) {
 }
 
 // A copy from before the last start is outdated too. So a node must compare its incarnation before it raises it.
-func TestDirectoryCopyFromBeforeTheLastStartIsRefused(t *testing.T) {
+func TestDirectoryCopyFromBeforeTheLastStartIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -237,7 +237,7 @@ func TestDirectoryCopyFromBeforeTheLastStartIsRefused(t *testing.T) {
 	})
 }
 
-func TestForeignDirectoryIsRefused(t *testing.T) {
+func TestForeignDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "n1")
@@ -265,9 +265,9 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 	})
 }
 
-// A second process on the directory is refused. A leftover lock file does not block a start, regardless of its
+// A second process on the directory is rejected. A leftover lock file does not block a start, regardless of its
 // content.
-func TestSecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
+func TestSecondProcessIsRejectedAndALeftOverLockIsNot(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "n1")
@@ -343,7 +343,7 @@ func TestNodesThatSwapAddressesFindEachOther(t *testing.T) {
 	})
 }
 
-func TestNoVoteBeforeAMajorityAnswered(t *testing.T) {
+func TestNoVoteBeforeAMajorityResponded(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -364,8 +364,8 @@ func TestNoVoteBeforeAMajorityAnswered(t *testing.T) {
 	})
 }
 
-// A copy that raised its incarnation while no peer answered would pass for the later start that peers remember.
-func TestAnOldCopyThatStartsBeforeItsPeersIsRefused(t *testing.T) {
+// A copy that raised its incarnation while no peer responded would pass for the later start that peers remember.
+func TestAnOldCopyThatStartsBeforeItsPeersIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, _ := startCalm(t, 3)

@@ -67,8 +67,8 @@ func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
 }
 
 // A node that returns with its id and a new address is accepted at once, no matter how it stopped. A second live
-// node with the same id is refused, and the first is not disturbed.
-func TestNodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
+// node with the same id is rejected, and the first is not disturbed.
+func TestNodeMayChangeItsAddressButADuplicateIDIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -102,7 +102,7 @@ func TestNodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
 	})
 }
 
-func TestACopyOfADirectoryIsRefusedWhileItsOwnerRuns(t *testing.T) {
+func TestACopyOfADirectoryIsRejectedWhileItsOwnerRuns(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -173,7 +173,7 @@ func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
 }
 
 // A silent listener at this node's known address may be the original node, on a busy machine.
-func TestStartingNodeWaitsForAnAnswerFromItsKnownAddress(t *testing.T) {
+func TestStartingNodeWaitsForAResponseFromItsKnownAddress(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// The node that executes a request checks the grant. Its refusal holds on every entry node, and the request has no
+// The node that executes a request checks the grant. Its rejection holds on every entry node, and the request has no
 // effect.
 func TestGrantIsCheckedWhereTheRequestIsCarriedOut(t *testing.T) {
 	t.Parallel()

@@ -204,7 +204,7 @@ func TestDeadlineBeforeApplyIsCertainAndAfterItIsNot(t *testing.T) {
 	})
 }
 
-func TestQueuedProposalsFailDefinitelyWhenTheTenureEnds(t *testing.T) {
+func TestQueuedProposalsFailDefinitelyWhenTheLeadershipEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, futures := fakeGatherer(1000)
 		ctx, cancel := context.WithCancel(t.Context())

@@ -12,7 +12,7 @@ import (
 	"penstock/cluster/uid"
 )
 
-// says returns the answer of a voter id that knows the given voters as of index.
+// says returns the response of a voter id that knows the given voters as of index.
 func says(voter string, index uint64, voters ...string) helloResponse {
 	self := replica.Peer{ID: peer.NameOf(voter), Voter: voter}
 	return helloResponse{addr: voter, hello: &hello{Self: self, ClusterID: uid.ID{1}, ConfigIndex: index, Voters: voters, Members: voters}}
@@ -23,7 +23,7 @@ func (a helloResponse) rejected() helloResponse {
 	return a
 }
 
-func TestRaftStartsOnlyWhenAMajorityOfTheNewestVotersHasAnswered(t *testing.T) {
+func TestRaftStartsOnlyWhenAMajorityOfTheNewestVotersHasResponded(t *testing.T) {
 	four := []string{"n1", "n2", "n3", "n4"}
 	ours, n2, n3 := says("n1", 5, four...).hello, says("n2", 5, four...), says("n3", 5, four...)
 	for name, c := range map[string]struct {

@@ -232,7 +232,7 @@ func TestStalledTransferReleasesTheFloor(t *testing.T) {
 	})
 }
 
-func TestInstallationOfAHeldLabelIsRefused(t *testing.T) {
+func TestInstallationOfAHeldLabelIsRejected(t *testing.T) {
 	b := newStoreBench(t, t.TempDir())
 	b.fill(t, 1, 30, 2)
 	_, err := b.receive(t, 20, 2, 40, 2)
@@ -349,7 +349,7 @@ func TestAnInstalledStateNeverCoversAnUncommittedEntry(t *testing.T) {
 }
 
 // The log holds the snapshot's label, so it stays. The state has applied entry 48 of term 2.
-func TestAFetchedStateVouchesOnlyForALogThatLeadsToIt(t *testing.T) {
+func TestAFetchedStateConfirmsOnlyALogThatLeadsToIt(t *testing.T) {
 	for name, c := range map[string]struct{ last, term, committed uint64 }{
 		"the same entries":         {60, 2, 48},
 		"other entries":            {60, 1, 0},
@@ -464,7 +464,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 }
 
 // Applied entries that are missing from the log were acknowledged, and this node has lost them. A node with peers is in
-// doubt, and receives them again from the end of its log. A cluster of one refuses to start.
+// doubt, and receives them again from the end of its log. A cluster of one does not start.
 func TestLostLogTailIsADoubtWithPeersAndDamageWithout(t *testing.T) {
 	for name, state := range map[string]toyState{"state ahead": {Index: 40, Term: 1}, "state from the snapshot": {}} {
 		t.Run(name, func(t *testing.T) {

@@ -57,7 +57,7 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 	})
 }
 
-// Show 9: without a quorum every request has its answer in time, and none is a success.
+// Show 9: without a quorum every request has its response in time, and none is a success.
 func TestWithoutAQuorumEveryProposalEndsInTime(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestWithoutAQuorumEveryProposalEndsInTime(t *testing.T) {
 	})
 }
 
-// On an isolated leader, appended proposals have an unknown outcome and refused ones have certainly failed. All of them
+// On an isolated leader, appended proposals have an unknown outcome and rejected ones have certainly failed. All of them
 // end in time.
 func TestIsolatedLeaderReportsUnknownOrNotCommitted(t *testing.T) {
 	t.Parallel()
@@ -343,7 +343,7 @@ func TestReadIndexSeesEveryCommittedWrite(t *testing.T) {
 	})
 }
 
-func TestDrainHandsOverAndRefuses(t *testing.T) {
+func TestDrainHandsOverAndRejectsProposals(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -422,7 +422,7 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 	})
 }
 
-// A new leader has not heard from any node yet. It must not take them for dead and refuse a change.
+// A new leader has not heard from any node yet. It must not take them for dead and reject a change.
 func TestANewLeaderWaitsForTheVotersBeforeItJudgesAChange(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -35,7 +35,7 @@ func TestLeaseLapsesAndComesBack(t *testing.T) {
 	})
 }
 
-func TestALateAnswerNeverShortensALease(t *testing.T) {
+func TestALateResponseNeverShortensALease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newOwnerLease(time.Now)
 		l.extend(time.Now().Add(2 * time.Second))

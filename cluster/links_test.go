@@ -18,7 +18,7 @@ import (
 
 var otherKeyOfNodes = bytes.Repeat([]byte{7}, 32)
 
-func TestConnectionForAnotherNodeOrClusterIsRefused(t *testing.T) {
+func TestConnectionForAnotherNodeOrClusterIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "n1")

@@ -87,7 +87,7 @@ func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 	})
 }
 
-func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
+func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
@@ -104,7 +104,7 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 		rejected(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
 		rejected(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
 
-		// Only one change runs at a time. The second is refused, not queued.
+		// Only one change runs at a time. The second is rejected, not queued.
 		leader.c.changing.Lock()
 		rejected(others[0].c.Remove(within(t, 5*time.Second), others[1].id, true), "another change of the members is under way")
 		leader.c.changing.Unlock()
@@ -123,8 +123,8 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 }
 
 // A leader that is deposed while it waits for a change to commit does not know the outcome. On a retry, its successor
-// would refuse the completed change, as if nothing had been done (P7).
-func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
+// would reject the completed change, as if nothing had been done (P7).
+func TestChangeThatOutlivesItsLeaderIsNotReportedAsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 4)
@@ -151,7 +151,7 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 }
 
 // Reports from before the old leader stalled say nothing about the nodes now. Their first report to a new leader may
-// take a second, and the leader used to refuse every handover until then.
+// take a second, and the leader used to reject every handover until then.
 func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

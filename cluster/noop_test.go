@@ -9,9 +9,9 @@ import (
 	"penstock/internal/testkit/bubble"
 )
 
-// A request for a change that is already in effect gets the same answer as the change, from any node. Nothing is
+// A request for a change that is already in effect gets the same response as the change, from any node. Nothing is
 // written.
-func TestRepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
+func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)

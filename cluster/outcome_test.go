@@ -13,7 +13,7 @@ import (
 	"penstock/cluster/peer"
 )
 
-// This is the table in section 4 of the notes on Raft as a log: the answer to a client for each result of Apply.
+// This is the table in section 4 of the notes on Raft as a log: the response to a client for each result of Apply.
 func TestEachResultOfApplyHasItsOutcome(t *testing.T) {
 	for _, c := range []struct {
 		err     error
@@ -86,7 +86,7 @@ func TestOutcomeSurvivesTheWire(t *testing.T) {
 	}
 }
 
-func TestANodeNeverRepeatsAProposalThatMayBeCommitted(t *testing.T) {
+func TestANodeNeverRetriesAProposalThatMayBeCommitted(t *testing.T) {
 	require.True(t, notCommitted(ReasonNoLeader, nil).again())
 	require.False(t, unknown(ReasonNoLeader, nil).again())
 	require.False(t, notCommitted(ReasonOverloaded, nil).again())

@@ -64,9 +64,9 @@ func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
 	})
 }
 
-// A lease ends for its holder before it ends for the leader, however long the answer takes. Otherwise the leader could
+// A lease ends for its holder before it ends for the leader, however long the response takes. Otherwise the leader could
 // give an emitter to another node while the first one still sends for it.
-func TestALeaseEndsForItsHolderBeforeItEndsForTheLeader(t *testing.T) {
+func TestALeaseEndsForItsOwnerBeforeItEndsForTheLeader(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)

@@ -32,7 +32,7 @@ func TestOnlyRaftSaysWhetherEntriesMayLeaveBeforeTheirFsync(t *testing.T) {
 		commit(t, "x", nodes...)
 		require.True(t, leader.c.replica.Log.Leads())
 		follower := followerOf(nodes, leader)
-		for range 100 { // the next look at Raft mends the view
+		for range 100 { // the next look at Raft fixes the view
 			follower.c.view.st.Lock()
 			follower.c.view.st.state, follower.c.view.st.leader = raft.Leader, follower.id
 			follower.c.view.st.leaderTerm = leader.c.view.leaderTerm()

@@ -48,7 +48,7 @@ func TestLeaderNeverAppendsACommandThatItCannotApply(t *testing.T) {
 }
 
 // The leader's size limit also applies to forwarded commands.
-func TestAForwardedCommandThatIsTooLargeIsRefused(t *testing.T) {
+func TestAForwardedCommandThatIsTooLargeIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 2)

@@ -48,7 +48,7 @@ func TestReadsAppendNothing(t *testing.T) {
 	})
 }
 
-// A follower's answer from before the read proves nothing about the present. A round counts only requests that
+// A follower's response from before the read proves nothing about the present. A round counts only requests that
 // were sent after it began.
 func TestARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	t.Parallel()
@@ -131,7 +131,7 @@ func TestANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	})
 }
 
-// A nonvoter may still answer a leader that the voters have replaced.
+// A nonvoter may still respond to a leader that the voters have replaced.
 func TestANonvoterDoesNotConfirmALeader(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -146,9 +146,9 @@ func TestANonvoterDoesNotConfirmALeader(t *testing.T) {
 	})
 }
 
-// A leader with a hanging disk still believes that it leads, while a new leader commits more. It must not answer
+// A leader with a hanging disk still believes that it leads, while a new leader commits more. It must not serve
 // reads from its old state.
-func TestDeposedLeaderAnswersNoRead(t *testing.T) {
+func TestDeposedLeaderServesNoRead(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -274,8 +274,8 @@ func Raise(to *atomic.Int64, v int64) {
 	}
 }
 
-// Without a majority, a read is refused as quickly as a proposal, even if its caller would wait longer.
-func TestAReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
+// Without a majority, a read is rejected as quickly as a proposal, even if its caller would wait longer.
+func TestAReadWithoutAMajorityIsRejectedAsSoonAsAWrite(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)

@@ -24,7 +24,7 @@ import (
 )
 
 // Two of three disks are lost. The third node leads alone with all its data, and two new nodes join it. Nodes of the
-// old cluster are refused.
+// old cluster are rejected.
 func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -82,7 +82,7 @@ func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	})
 }
 
-func TestRecoverRefusesDataThatItCannotKeep(t *testing.T) {
+func TestRecoverRejectsDataThatItCannotKeep(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
@@ -286,7 +286,7 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	})
 }
 
-// A refusal with a reason is better than a recovered node that cannot start.
+// A rejection with a reason is better than a recovered node that cannot start.
 func TestLogThatBeginsAfterTheStateIsNotRecovered(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -378,7 +378,7 @@ func TestRecoverRecreatesADamagedVoteAndPeerBook(t *testing.T) {
 }
 
 // A single node without log and state used to wait for a leader for ever, although no other node could send them.
-func TestAClusterOfOneThatLostLogAndStateIsRefused(t *testing.T) {
+func TestAClusterOfOneThatLostLogAndStateIsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		for _, single := range []bool{false, true} {

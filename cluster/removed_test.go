@@ -51,7 +51,7 @@ func awaitRaft(t *testing.T, n *testNode) {
 	eventually(t, 30*time.Second, func() bool { return n.c.view.instance() != nil }, "Raft does not start on %s", n.id)
 }
 
-func TestARemovedNodeIsRefused(t *testing.T) {
+func TestARemovedNodeIsRejected(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -121,7 +121,7 @@ type crashingLog struct {
 	// lost is the index of an entry that stays unreadable, although a recheck finds no damage on disk. 0 means none.
 	lost atomic.Uint64
 	met  atomic.Bool // a reader asked for the lost entry
-	full atomic.Bool // the disk has no room for a repaired file
+	full atomic.Bool // the disk has no space for a repaired file
 }
 
 func (l *crashingLog) GetLog(index uint64, e *raft.Log) error {

@@ -483,7 +483,7 @@ func (n *walNode) requireCleanStop() {
 	require.Empty(n.t, n.fatals)
 }
 
-// The peers have the lost entries, but the disk has no room for them. The node waits for room without limit, and drops
+// The peers have the lost entries, but the disk has no space for them. The node waits for space without limit, and drops
 // nothing.
 func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 	systems.Only(t)

@@ -393,7 +393,7 @@ func TestVoterIDNeverGetsASecondVoteStore(t *testing.T) {
 }
 
 // A certificate proves the name in a hello. That must not open a way to the seat of another name.
-func TestVoterIDOfAnotherNodeIsRefused(t *testing.T) {
+func TestVoterIDOfAnotherNodeIsRejected(t *testing.T) {
 	t.Parallel()
 	for voter, ok := range map[string]bool{
 		"n1@0123456789abcdef": true, "n2@0123456789abcdef": false, "n2": false, "n1@": false, "n1@0123456@89abcdef": false,

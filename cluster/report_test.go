@@ -11,7 +11,7 @@ import (
 	"penstock/cluster/uid"
 )
 
-// A new leader's first answers pass on the reports that it heard before it led.
+// A new leader's first responses pass on the reports that it heard before it led.
 func TestNewLeadersStaleReportDoesNotLowerANodesRememberedPosition(t *testing.T) {
 	now := time.Now()
 	heard := func(index, term uint64, age time.Duration) report {

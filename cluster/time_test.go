@@ -110,8 +110,8 @@ func TestEachNodeReportsItsWrongWallClock(t *testing.T) {
 	})
 }
 
-// The first tenure of a process and the periodic report may save the clock at the same time. The second rename of the
-// same temporary file used to stop the node with a disk fault.
+// The first term of leadership of a process and the periodic report may save the clock at the same time. The second rename
+// of the same temporary file used to stop the node with a disk fault.
 func TestSavesOfTheClockDoNotOverlap(t *testing.T) {
 	c := &timekeeper{base: &base{replica: &replica.Replica{}}}
 	c.replica.Dir = datadir.On(nil, t.TempDir())

@@ -119,7 +119,7 @@ func outage(t *testing.T, nodes []*testNode) (leader, away *testNode) {
 	return leader, away
 }
 
-// A node gets entries as soon as it answers after a long outage. Raft alone would back off for up to 10 s (we saw 6 to
+// A node gets entries as soon as it responds after a long outage. Raft alone would back off for up to 10 s (we saw 6 to
 // 7 s after an outage of a minute). A restarted voter votes in the next election, because a stale connection to it does
 // not count as a failure to reach it.
 func TestAVoteIsNotLostToAConnectionFromBeforeARestart(t *testing.T) {

@@ -246,7 +246,7 @@ func TestMaxAgeDropsOnlyExpiredRecordsAndNamesEachInFull(t *testing.T) {
 	require.Equal(t, map[string]Record{failedAgain.ID: failedAgain, record(3).ID: record(3), record(5).ID: record(5)}, latest(t, v))
 }
 
-func TestAMergeKeepsTheStateOfEachRecordAndTheShareOfItsChannel(t *testing.T) {
+func TestAMergeKeepsTheStateOfEachRecordAndTheQuotaOfItsChannel(t *testing.T) {
 	v := open(t, memfs.New())
 	poison := record(1)
 	poison.State = Poison

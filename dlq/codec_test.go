@@ -128,7 +128,7 @@ func newerLine(t *testing.T) string {
 	return string(appendCRC([]byte(body), 0)) + "\n"
 }
 
-// reparse checks a line with any content and a valid checksum. The line must be refused, or round-trip to the same
+// reparse checks a line with any content and a valid checksum. The line must be rejected, or round-trip to the same
 // record.
 func reparse(t require.TestingT, body []byte) {
 	r, err := ParseLine(appendCRC(bytes.Clone(body), 0))

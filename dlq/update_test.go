@@ -72,7 +72,7 @@ func TestResolvedRecordsAreRemovedWithTheirDuplicates(t *testing.T) {
 	fsys := memfs.New()
 	v := open(t, fsys, func(c *Config) { c.SegmentBytes = 2000 })
 	require.NoError(t, v.Append(t.Context(), records(1, 2)))
-	require.NoError(t, v.Append(t.Context(), records(1, 3))) // a repeat in a later file
+	require.NoError(t, v.Append(t.Context(), records(1, 3))) // a duplicate in a later file
 	require.NoError(t, v.Append(t.Context(), records(3, 3)))
 	st, err := v.Stats()
 	require.NoError(t, err)
@@ -176,7 +176,7 @@ func TestRewritingMovesDamageToTheQuarantine(t *testing.T) {
 	require.Equal(t, strings.SplitAfter(damaged, "\n")[1], read(t, fsys, quarantineName))
 }
 
-// A caller does not repeat what has succeeded, so a success must survive a power cut whichever step failed.
+// A caller does not retry what has succeeded, so a success must survive a power cut whichever step failed.
 func TestAVolumeReportsSuccessOnlyForWhatIsDurable(t *testing.T) {
 	for name, c := range map[string]struct {
 		act  func(*Volume) error

@@ -67,12 +67,12 @@ func TestVolumeHasOneOwnerProcess(t *testing.T) {
 	require.NoError(t, v.Close())
 }
 
-func TestVolumeOfAnotherNodeIsRefused(t *testing.T) {
+func TestVolumeOfAnotherNodeIsRejected(t *testing.T) {
 	fsys := memfs.New()
 	require.NoError(t, open(t, fsys).Close())
 	_, err := Open(dir, Config{NodeID: "n2", FS: fsys})
 	require.ErrorIs(t, err, ErrForeign)
-	open(t, fsys) // and the refusal left no lock behind
+	open(t, fsys) // and the rejection left no lock behind
 }
 
 func TestStartRepairsADamagedVolume(t *testing.T) {
@@ -154,7 +154,7 @@ func TestGarbageWithoutNewlinesIsQuarantinedWithBoundedMemory(t *testing.T) {
 	require.Equal(t, garbage+"\n"+garbage+"\n", read(t, fsys, quarantineName))
 }
 
-func TestFullVolumeRefusesRecordsUntilThereIsRoom(t *testing.T) {
+func TestFullVolumeRejectsRecordsUntilThereIsSpace(t *testing.T) {
 	for name, bound := range map[string]func(*Config){
 		"bytes": func(c *Config) { c.MaxBytes, c.SegmentBytes = 4500, 1 },
 		"files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 3, 1 },
@@ -196,7 +196,7 @@ func TestSealedNumbersAreNotUsedTwice(t *testing.T) {
 	require.Equal(t, []string{sealedName(2)}, names(t, fsys))
 }
 
-func TestFailedWritesAreMendedAndAckedRecordsStay(t *testing.T) {
+func TestFailedWritesAreFixedAndAckedRecordsStay(t *testing.T) {
 	noSpace := errors.New("no space left on device")
 	for name, fault := range map[string]struct {
 		kind    errfs.Kind

@@ -53,7 +53,7 @@ func (c *counting) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A small body that grows to gigabytes is refused as soon as the limit is passed, without inflating the rest.
+// A small body that grows to gigabytes is rejected as soon as the limit is passed, without inflating the rest.
 func TestCompressionBombStopsAtTheLimit(t *testing.T) {
 	const grown = 256 << 20
 	bombs := map[string][]byte{}
@@ -149,16 +149,16 @@ func (e *endless) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// A frame that asks for a window of more than 8 MiB is refused before the window is allocated.
+// A frame that asks for a window of more than 8 MiB is rejected before the window is allocated.
 func TestZstdWindowIsBounded(t *testing.T) {
 	frame := []byte{0x28, 0xB5, 0x2F, 0xFD, 0x00, 21 << 3, 0x01, 0x00, 0x00} // window 2^31, one empty last block
 	_, err := parse(t, header("Content-Type", "application/json", "Content-Encoding", "zstd"), frame)
 	require.Equal(t, int64(maxWindow), requireRejected(t, err, TooLarge).Limit)
 }
 
-// A body over the limit is refused early, by its Content-Length or as soon as it passes the limit. A body
+// A body over the limit is rejected early, by its Content-Length or as soon as it passes the limit. A body
 // just under the limit is accepted whole.
-func TestBodiesOverTheLimitAreRefusedEarly(t *testing.T) {
+func TestBodiesOverTheLimitAreRejectedEarly(t *testing.T) {
 	limits := Limits{EventBytes: 1 << 20, BodyBytes: 2 << 20, Events: 1 << 20}
 	line := []byte(`{"n":1234567890}` + "\n")
 	under := bytes.Repeat(line, (2<<20)/len(line))
@@ -187,7 +187,7 @@ func TestBodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	requireRejected(t, err, TooLarge)
 }
 
-// Only the event size limits a line. A longer line is refused with its position, and the data after a line is
+// Only the event size limits a line. A longer line is rejected with its position, and the data after a line is
 // never lost.
 func TestLongLinesAreTakenWhole(t *testing.T) {
 	for _, encoding := range []string{"", "gzip", "zstd"} {

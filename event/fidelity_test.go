@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// In our own small corpus, y_ files are accepted and preserved in each mode. n_ files are refused with a position.
+// In our own small corpus, y_ files are accepted and preserved in each mode. n_ files are rejected with a position.
 func TestOwnCorpus(t *testing.T) {
 	for name, b := range files(t, filepath.Join("testdata", "corpus"), "*.json") {
 		events, err := parse(t, header("Content-Type", "application/json"), b)
@@ -66,9 +66,9 @@ func TestNumbersAreKeptAsWritten(t *testing.T) {
 	}
 }
 
-// Invalid UTF-8 is refused with its position, and never silently dropped with the bytes after it. In non-JSON
-// data it is kept. The other events are refused too, because a request is all or nothing.
-func TestInvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
+// Invalid UTF-8 is rejected with its position, and never silently dropped with the bytes after it. In non-JSON
+// data it is kept. The other events are rejected too, because a request is all or nothing.
+func TestInvalidUTF8IsRejectedWithItsPosition(t *testing.T) {
 	for name, c := range map[string]struct {
 		value string
 		ok    bool
@@ -109,8 +109,8 @@ func TestInvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
 }
 
 // Two events with the same producer id in one request have the same dedup
-// key. The content hash distinguishes a repeat from a conflict.
-func TestRepeatsInOneRequestShareTheirKey(t *testing.T) {
+// key. The content hash distinguishes a duplicate from a conflict.
+func TestDuplicatesInOneRequestShareTheirKey(t *testing.T) {
 	make := func(id, data string) Event {
 		return Event{ID: id, Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON}
 	}
@@ -129,9 +129,9 @@ func TestRepeatsInOneRequestShareTheirKey(t *testing.T) {
 	require.NotEqual(t, key(0), key(3))
 }
 
-// All modes follow the same rules. They refuse a byte order mark before JSON, a repeated envelope key and a
-// repeated header. They keep a repeated key in the data.
-func TestByteOrderMarksAndRepeatedKeys(t *testing.T) {
+// All modes follow the same rules. They reject a byte order mark before JSON, a duplicate envelope key and a
+// repeated header. They keep a duplicate key in the data.
+func TestByteOrderMarksAndDuplicateKeys(t *testing.T) {
 	const bom = "\xef\xbb\xbf"
 	const one = `{"specversion":"1.0","id":"1","source":"s","type":"t","data":1}`
 	for contentType, body := range map[string]string{

@@ -123,7 +123,7 @@ func TestStructuredDataKinds(t *testing.T) {
 	}
 }
 
-func TestStructuredRefusals(t *testing.T) {
+func TestStructuredRejections(t *testing.T) {
 	const ok = `"specversion":"1.0","id":"1","source":"s","type":"t"`
 	for _, c := range []struct{ body, field, reason string }{
 		{`[]`, "", "a CloudEvent, a JSON object"},

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// This runs the suite of JSON parser inputs. y_ must be accepted, and n_ must be refused with a position. i_ follows
+// This runs the suite of JSON parser inputs. y_ must be accepted, and n_ must be rejected with a position. i_ follows
 // the rule in json.go, and must not panic.
 func TestJSONTestSuite(t *testing.T) {
 	systems.Only(t)

@@ -263,9 +263,9 @@ func TestIncompressiblePayloadsAreStoredRaw(t *testing.T) {
 	}
 }
 
-// Each change of one byte is refused or keeps the structure. It causes no panic, no other event count and no large
+// Each change of one byte is rejected or keeps the structure. It causes no panic, no other event count and no large
 // allocation.
-func TestDamagedRequestsAreRefused(t *testing.T) {
+func TestDamagedRequestsAreRejected(t *testing.T) {
 	hdr, events, poison := goldenEvents()
 	good, err := EncodeRequest(nil, hdr, testKey, events, poison)
 	require.NoError(t, err)
@@ -321,8 +321,8 @@ func TestHostileLengthsAllocateNothing(t *testing.T) {
 }
 
 // A payload larger than the compressor's window still decodes with the bounded window. A payload over the limit is
-// refused before anything is built.
-func TestLargeRequestsRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
+// rejected before anything is built.
+func TestLargeRequestsRoundTripAndTooLargeOnesAreRejected(t *testing.T) {
 	data := []byte(`"` + strings.Repeat("x", 1<<20) + `"`)
 	var events []Event
 	for i := range maxWindow>>20 + 2 {
@@ -342,7 +342,7 @@ func TestLargeRequestsRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
 	require.Equal(t, int64(MaxPayloadBytes), requireRejected(t, err, TooLarge).Limit)
 }
 
-func TestEncodeRefusesValuesBeyondTheFormatsLimits(t *testing.T) {
+func TestEncodeRejectsValuesBeyondTheFormatsLimits(t *testing.T) {
 	_, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1"}}, []bool{})
 	require.ErrorContains(t, err, "1 events, 0 poison marks")
 	_, err = EncodeRequest(nil, RequestHeader{Offset: &Offset{Source: strings.Repeat("x", MaxOffsetNameBytes+1)}}, testKey, nil, nil)

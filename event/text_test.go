@@ -17,7 +17,7 @@ func TestEachLineOfATextIsAnEventWithAllItsBytes(t *testing.T) {
 	require.Contains(t, string(events[3].AppendStructured(nil)), `"datacontenttype":"text/plain; charset=utf-8","data":"{\"a\":1}"`)
 }
 
-func TestATextIsRefusedWithItsLineOrItsCharset(t *testing.T) {
+func TestATextIsRejectedWithItsLineOrItsCharset(t *testing.T) {
 	text := header("Content-Type", "text/plain")
 	_, err := ParseHTTP(text, strings.NewReader("1234\r\n\n 1234\n"), Limits{EventBytes: 4}, testDefaults, counter())
 	require.ErrorContains(t, requireRejected(t, err, TooLarge), "event 1: line 3, column 1")

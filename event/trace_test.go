@@ -83,7 +83,7 @@ func TestARequestsContextNeverChangesWhatAProducerHasSet(t *testing.T) {
 	}
 }
 
-func TestAContextLeavesRoomForAllOtherExtensions(t *testing.T) {
+func TestAContextLeavesSpaceForAllOtherExtensions(t *testing.T) {
 	for own, want := range map[int]Trace{61: {someParent, "a=1"}, 62: {Parent: someParent}, 63: {}, 64: {}} {
 		events := []Event{withExtensions(own)}
 		AddTrace(events, Trace{someParent, "a=1"})

@@ -12,7 +12,7 @@ import (
 
 // The leader calls Check before it appends a command, because a command that is fatal to Apply stops every node
 // permanently.
-func TestCheckRefusesOnlyCommandsThatAreFatalToApply(t *testing.T) {
+func TestCheckRejectsOnlyCommandsThatAreFatalToApply(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		raw := rapid.SliceOfN(rapid.Byte(), 0, 40).Draw(rt, "bytes")
 		if len(raw) > 1 && rapid.Bool().Draw(rt, "known") {

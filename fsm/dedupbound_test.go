@@ -64,7 +64,7 @@ func exactly(name string) spec.Channel {
 	return c
 }
 
-// With the default spec, a flood of ids is never refused. The machine shortens that channel's window and shows the
+// With the default spec, a flood of ids is never rejected. The machine shortens that channel's window and shows the
 // effective one. Quiet channels of either kind keep their whole window.
 func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
 	r := newHarness(t)
@@ -90,9 +90,9 @@ func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
 	require.EqualValues(t, 1, r.send("flood", "flood-99999").Duplicates, "the newest stay")
 }
 
-// A channel that promises to accept nothing twice refuses new ids when its share of the bound is full. It still
-// recognises repeats. It leaves room for other refusing channels and for shortening ones.
-func TestFloodedRefusingChannelLeavesRoomForOthers(t *testing.T) {
+// A channel that promises to accept nothing twice rejects new ids when its quota of the bound is full. It still
+// recognises duplicates. It leaves space for other rejecting channels and for shortening ones.
+func TestFloodedRejectingChannelLeavesSpaceForOthers(t *testing.T) {
 	r := newHarness(t)
 	r.bound(4 * MinDedupBound)
 	for _, c := range []spec.Channel{exactly("flood"), exactly("exact"), channelOf("quiet")} {
@@ -116,7 +116,7 @@ func TestIndexDistinguishesAllChunksAtTheLargestBound(t *testing.T) {
 	require.Less(t, MaxDedupBound/dedupKeyBytes/chunkKeys, chunkNumbers/2)
 }
 
-func TestBoundThatWouldBreakADedupPromiseIsRefused(t *testing.T) {
+func TestBoundThatWouldBreakADedupPromiseIsRejected(t *testing.T) {
 	r := newHarness(t)
 	require.EqualValues(t, DefaultDedupBound, r.m.Dedup().Bound)
 	require.Equal(t, command.Malformed, r.bound(MinDedupBound-1).Status)
@@ -189,9 +189,9 @@ func TestAWindowThatWasShortBeforeTheBoundIsNotShownLonger(t *testing.T) {
 	require.EqualValues(t, 1, r.send("c", "old").Accepted)
 }
 
-// A channel that switches from shortening to refusing may hold no more than other refusing channels. It visibly forgets
-// its oldest ids once, and leaves the others their room.
-func TestChannelThatSwitchesToRefusingKeepsToItsShare(t *testing.T) {
+// A channel that switches from shortening to rejecting may hold no more than other rejecting channels. It visibly forgets
+// its oldest ids once, and leaves the others their space.
+func TestChannelThatSwitchesToRejectingKeepsToItsQuota(t *testing.T) {
 	r := newHarness(t)
 	r.bound(2 * MinDedupBound)
 	r.put(channelOf("c"))
@@ -207,9 +207,9 @@ func TestChannelThatSwitchesToRefusingKeepsToItsShare(t *testing.T) {
 	require.Zero(t, r.flood("exact", 0, 500))
 }
 
-// A refusing channel keeps its whole window through any other change of its spec, even if other refusing channels have
-// taken room.
-func TestAChangedSpecTakesNoIDsFromAChannelThatRefuses(t *testing.T) {
+// A rejecting channel keeps its whole window through any other change of its spec, even if other rejecting channels have
+// taken space.
+func TestAChangedSpecTakesNoIDsFromARejectingChannel(t *testing.T) {
 	r := newHarness(t)
 	r.bound(2 * MinDedupBound)
 	r.put(exactly("c"))
@@ -253,7 +253,7 @@ type boundModel struct {
 
 // The test runs random load over many channels of both kinds, with changes of the bound, restarts and installed
 // snapshots. After each entry the bytes are within the bound. No id is accepted twice within the shown window. Only
-// refusing channels refuse. Every node reaches the same state.
+// rejecting channels reject ids. Every node reaches the same state.
 func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 	systems.Only(t)
 	for n := range uint64(10) {
@@ -310,7 +310,7 @@ func anyChannel(chance *rand.Rand, name string) spec.Channel {
 	return c
 }
 
-// anyRequests applies entries with requests of new and of repeated ids, and checks each answer and each state.
+// anyRequests applies entries with requests of new and of duplicate ids, and checks each result and each state.
 func (r *harness) anyRequests(chance *rand.Rand, names []string, model boundModel, entries int) {
 	for range entries {
 		r.stamp += chance.Int64N(3 * second)
@@ -495,7 +495,7 @@ func TestTheLargestChannelYieldsItsIDsFirstAndOfEqualOnesTheOldest(t *testing.T)
 	}
 }
 
-func TestNoRequestTakesARefusingChannelBeyondItsShare(t *testing.T) {
+func TestNoRequestTakesARejectingChannelBeyondItsQuota(t *testing.T) {
 	var statuses []command.Status
 	for bound := uint64(4 << 10); bound < 128<<10; bound += bound / 4 {
 		r := newHarness(t)

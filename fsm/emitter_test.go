@@ -132,7 +132,7 @@ func TestOnlyTheOwnerOfTheEpochReports(t *testing.T) {
 	require.Equal(t, command.StaleEpoch, r.report(nobody, delivered))
 	first := r.own(nobody)
 	require.EqualValues(t, 1, first.Epoch)
-	r.own(nobody) // the epoch is no longer 0: refused
+	r.own(nobody) // the epoch is no longer 0: rejected
 	require.EqualValues(t, 1, r.emitter("c", 0).Epoch)
 	second := r.own(first)
 	require.EqualValues(t, 2, second.Epoch)

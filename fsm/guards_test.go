@@ -236,7 +236,7 @@ func TestEachPartOfAReplacedSelectionStillDecidesItsEventsAfterARestart(t *testi
 	}
 }
 
-func TestARepeatedReportOfAFailureCountsOnceAndKeepsTheAnnouncement(t *testing.T) {
+func TestARetriedReportOfAFailureCountsOnceAndKeepsTheAnnouncement(t *testing.T) {
 	r := newRouted(t, 2, "")
 	at := r.accept(2).Index
 	r.deliver(1, 1)

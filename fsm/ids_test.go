@@ -61,7 +61,7 @@ func TestABatchGetsANewIDAtEachForkBeforeItsLastEvent(t *testing.T) {
 	}
 }
 
-func TestARequestForAnyOtherVersionOfTheSpecIsRefused(t *testing.T) {
+func TestARequestForAnyOtherVersionOfTheSpecIsRejected(t *testing.T) {
 	r, c := newHarness(t), channelOf("c")
 	r.put(c)
 	c.Dedup.Window *= 2

@@ -240,7 +240,7 @@ func TestTheVersionOfOffsetsChangesWithThem(t *testing.T) {
 	require.Len(t, seen, 3)
 }
 
-func TestACommandForSomethingUnknownIsRefusedAndChangesNothing(t *testing.T) {
+func TestACommandForSomethingUnknownIsRejectedAndChangesNothing(t *testing.T) {
 	r, e, _ := withJob(t)
 	gone := delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: 99}
 	r.applyIntent(7)

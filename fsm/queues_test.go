@@ -128,7 +128,7 @@ func TestAnEmitterBecomesAQueueOrStopsBeingOneOnlyWhileNothingIsPending(t *testi
 	}
 }
 
-func TestAPurgeCountsItsEventsFreesTheLogAndIsHarmlessWhenRepeated(t *testing.T) {
+func TestAPurgeCountsItsEventsFreesTheLogAndIsHarmlessWhenRetried(t *testing.T) {
 	r, e := withQueue(t, spec.NewQueue("e", "Q"))
 	r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Delivered})
 	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 5, 0, positions(r.m.Floor(), 0, 5))))

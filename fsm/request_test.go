@@ -50,7 +50,7 @@ func TestServerIDsAreNeverDuplicates(t *testing.T) {
 	require.EqualValues(t, 2, r.send("c", "", "").Accepted)
 }
 
-func TestStaleSpecIsRefusedWholeAndItsOrdinalsStay(t *testing.T) {
+func TestStaleSpecIsRejectedWholeAndItsOrdinalsStay(t *testing.T) {
 	r := newHarness(t)
 	res := r.put(channelOf("c"))
 	out := r.apply(
@@ -125,7 +125,7 @@ func TestTheLastKeyOfAGenerationIsKeptForTheWholeWindow(t *testing.T) {
 	require.EqualValues(t, 1, r.send("c", "b").Duplicates)
 }
 
-func TestDedupFullRefusesOrShortens(t *testing.T) {
+func TestDedupFullRejectsOrShortens(t *testing.T) {
 	ids := []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10"}
 	for _, onFull := range []string{"reject", "shorten"} {
 		r := newHarness(t)
@@ -150,7 +150,7 @@ func TestDedupFullRefusesOrShortens(t *testing.T) {
 	}
 }
 
-// The keys are stored apart from the log's records, so the answers stay the same after a restart or an
+// The keys are stored apart from the log's records, so the results stay the same after a restart or an
 // installed snapshot.
 func TestDuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 	r := newHarness(t)

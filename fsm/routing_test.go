@@ -64,7 +64,7 @@ func TestABatchWaitsForAllItsVerdictsAndTheFirstVerdictStands(t *testing.T) {
 	require.EqualValues(t, 7, r.ledger("c")[0].Filtered)
 }
 
-func TestTheSeventeenthUndecidedFilterChangeIsRefused(t *testing.T) {
+func TestTheSeventeenthUndecidedFilterChangeIsRejected(t *testing.T) {
 	r := newRouted(t, 1, "first")
 	for i := range 16 {
 		r.accept(1)

@@ -34,7 +34,7 @@ func installSnapshot(t require.TestingT, from *Machine) *Machine {
 	return m
 }
 
-func TestRestoreRefusesADamagedStreamAndKeepsTheOldState(t *testing.T) {
+func TestRestoreRejectsADamagedStreamAndKeepsTheOldState(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 2, 0, 0)))
 	r.send("c", "a", "b", "c")

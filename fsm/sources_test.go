@@ -55,7 +55,7 @@ func (r *harness) commitSource(req command.SourceRequest) command.Status {
 	return res.Status
 }
 
-func TestRefusedSourceRequestMovesNeitherEventsNorCheckpointNorOffsets(t *testing.T) {
+func TestRejectedSourceRequestMovesNeitherEventsNorCheckpointNorOffsets(t *testing.T) {
 	for want, spoil := range map[command.Status]func(*harness, *command.SourceRequest){
 		command.StaleEpoch:      func(r *harness, _ *command.SourceRequest) { r.moveSource("n2") },
 		command.AlreadyClosed:   func(_ *harness, b *command.SourceRequest) { b.ID = b.After },

@@ -128,7 +128,7 @@ func TestASnapshotOfSeveralBlocksIsWrittenWholeOrFails(t *testing.T) {
 }
 
 // A checkpoint has no checksums but the hashes in its head.
-func TestACheckpointWithADamagedMissingOrStrangeRowIsRefused(t *testing.T) {
+func TestACheckpointWithADamagedMissingOrStrangeRowIsRejected(t *testing.T) {
 	w := newWorld(t, 1)
 	seen := map[byte]bool{}
 	w.each = func(uint64, uint64, []byte, [][]byte) {
@@ -180,7 +180,7 @@ func TestACheckpointIsDueAfterAnEighthOfTheAllowedChanges(t *testing.T) {
 }
 
 // The hashes cannot catch a row that was wrong when it was written.
-func TestARowThatContradictsTheStateIsRefusedWithTheReason(t *testing.T) {
+func TestARowThatContradictsTheStateIsRejectedWithTheReason(t *testing.T) {
 	numbers := func(zeros int, all ...uint64) (b []byte) {
 		for _, n := range all {
 			b = wire.AppendUint(b, n)

@@ -137,7 +137,7 @@ func TestWalkOfALiveLogSeesAPrefix(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-func TestSecondOpenIsRefused(t *testing.T) {
+func TestSecondOpenIsRejected(t *testing.T) {
 	for _, fsys := range []vfs.FS{memfs.New(), vfs.OS} {
 		dir := t.TempDir()
 		l, err := Open(dir, testConfig(t, fsys))

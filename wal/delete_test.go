@@ -212,7 +212,7 @@ func TestAfterAResetTheLogNeedsRaftsPermissionAgain(t *testing.T) {
 	requireRange(t, l, 4, 7)
 }
 
-func TestABatchWithAGapOrARepeatIsRefusedWhole(t *testing.T) {
+func TestABatchWithAGapOrADuplicateIsRejectedWhole(t *testing.T) {
 	l := mustOpen(t, memfs.New())
 	require.NoError(t, l.StoreLog(entry(1, 1, 1)))
 	for _, write := range []func([]*raft.Log) error{l.StoreLogs, l.AppendLogs} {

@@ -478,7 +478,7 @@ func TestEachTruncationOfALogIsClassified(t *testing.T) {
 	}
 }
 
-// P2 names this case. A lost mark alone is refused, because other losses cannot be detected without it.
+// P2 names this case. A lost mark alone is rejected, because other losses cannot be detected without it.
 func TestEachLostFileOfALogIsClassified(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, name := range sp.names() {

@@ -128,7 +128,7 @@ func TestZeroIsNeverAValidType(t *testing.T) {
 	require.Error(t, new(mark).decode(make([]byte, blockSize)))
 }
 
-func TestOversizedEntriesAreRefusedBeforeAnythingIsWritten(t *testing.T) {
+func TestOversizedEntriesAreRejectedBeforeAnythingIsWritten(t *testing.T) {
 	l := mustOpen(t, memfs.New())
 	require.Error(t, l.StoreLog(&raft.Log{Index: 1, Type: 255}))
 	huge := make([]byte, MaxEntryBytes+1)

@@ -221,7 +221,7 @@ func flipBit(t *testing.T, fsys vfs.FS, path string, at int64) {
 }
 
 // After the flip, the older slot counts. It used to require segments that were dropped under the newer one, so a
-// cluster of one refused to start on an intact log. The test crashes at each step of a drop.
+// cluster of one did not start on an intact log. The test crashes at each step of a drop.
 func TestFallbackToTheOlderMarkDoesNotRequireDroppedSegments(t *testing.T) {
 	mem := memfs.New()
 	fsys := errfs.Wrap(mem, nil)

@@ -81,7 +81,7 @@ func filesOf(t *testing.T, fsys vfs.FS) listing {
 	return dir
 }
 
-func TestZerosAreWrittenInSmallStepsWithRestsWhileTheLogHasRoom(t *testing.T) {
+func TestZerosAreWrittenInSmallStepsWithRestsWhileTheLogHasSpace(t *testing.T) {
 	const size, ms = 2*zeroChunk + blockSize, time.Millisecond
 	for _, c := range []struct {
 		usedBlocks  int // of 8

@@ -94,7 +94,7 @@ func TestADamagedEndStaysUntouchedUntilAllOfItCanBeRepaired(t *testing.T) {
 	}
 }
 
-func TestARepairThatTheDiskRefusesSaysSoAndLeavesNoFileBehind(t *testing.T) {
+func TestARepairThatTheDiskRejectsSaysSoAndLeavesNoFileBehind(t *testing.T) {
 	for _, c := range []struct {
 		kind errfs.Kind
 		n    int

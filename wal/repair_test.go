@@ -331,9 +331,9 @@ func TestHolesStayUntilTheyAreRepaired(t *testing.T) {
 	require.NoError(t, mustOpen(t, fsys).StoreLog(entry(sp.last+2, 9, 10)))
 }
 
-// Repair refuses a wrong term, a wrong payload, an entry that differs from an intact one, and one that breaks the order
+// Repair rejects a wrong term, a wrong payload, an entry that differs from an intact one, and one that breaks the order
 // of terms.
-func TestRepairRefusesEntriesThatDifferFromTheLostOnes(t *testing.T) {
+func TestRepairRejectsEntriesThatDifferFromTheLostOnes(t *testing.T) {
 	sp := newSpecimen(t)
 	name, at := sp.payload(t, sp.base+3)
 	img := sp.files.with(name, func(b []byte) []byte {
@@ -624,7 +624,7 @@ func TestARunningNodeAppendsBetweenTwoSegmentsOfARepair(t *testing.T) {
 	require.Empty(t, l.Damage())
 }
 
-// The new file is not part of the log yet, so a full disk does not fail the log. Once there is room, the repair
+// The new file is not part of the log yet, so a full disk does not fail the log. Once there is space, the repair
 // completes without fetching the entries again.
 func TestARepairThatFindsNoSpaceWaitsForIt(t *testing.T) {
 	sp := newSpecimen(t)

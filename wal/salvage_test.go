@@ -169,7 +169,7 @@ func TestABadSegmentHeaderCostsNoEntry(t *testing.T) {
 	}
 }
 
-// requireRefusal checks the error of a strict start, and that a walk reports something too.
+// requireRejection checks the error of a strict start, and that a walk reports something too.
 func requireRejection(t *testing.T, img image, kind DamageKind, what string) {
 	t.Helper()
 	_, err := load(flatFS{files: img}, testDir, os.O_RDONLY, false, false)
@@ -181,7 +181,7 @@ func requireRejection(t *testing.T, img image, kind DamageKind, what string) {
 }
 
 // A file of another log or of another time has right checksums.
-func TestSegmentsThatContradictEachOtherOrTheMarkAreRefused(t *testing.T) {
+func TestSegmentsThatContradictEachOtherOrTheMarkAreRejected(t *testing.T) {
 	y := newLayout(t)
 	for i, c := range []struct {
 		number uint64
@@ -212,7 +212,7 @@ func TestSegmentsThatContradictEachOtherOrTheMarkAreRefused(t *testing.T) {
 	}
 }
 
-func TestABatchWithRightChecksumsAndWrongContentIsRefused(t *testing.T) {
+func TestABatchWithRightChecksumsAndWrongContentIsRejected(t *testing.T) {
 	y := newLayout(t)
 	record := func(change func(*recordHeader)) func([]byte, *blockHeader) {
 		return func(raw []byte, _ *blockHeader) {

@@ -17,7 +17,7 @@ import (
 )
 
 // On a full disk, the log keeps working as long as the spares and the reserve last. A restart works too. Once
-// there is room, the log returns to normal without an operator's help.
+// there is space, the log returns to normal without an operator's help.
 func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		mem := memfs.New()
@@ -37,7 +37,7 @@ func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 		s := l.Stats()
 		require.Equal(t, s.RetainedBytes+s.ReserveBytes+cfg.SegmentBytes, s.DiskBytes)
 
-		// Another program fills the disk. The log releases the reserve at once, and does not count it as room.
+		// Another program fills the disk. The log releases the reserve at once, and does not count it as space.
 		mem.SetCapacity(used(t, mem) + cfg.SegmentBytes/4)
 		stats(func(s Stats) bool { return s.LowWater && s.ReserveBytes == 0 && s.FreeBytes >= 0 }, "low")
 
@@ -54,7 +54,7 @@ func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 		require.NoError(t, err, "restart with a full disk")
 		store(1)
 
-		// Room again.
+		// Free space again.
 		mem.SetCapacity(100 * cfg.SegmentBytes)
 		stats(func(s Stats) bool { return !s.LowWater && s.ReserveBytes == cfg.ReserveBytes && s.Spares > 0 }, "recovered")
 		store(20)
@@ -102,7 +102,7 @@ func TestWriterThatNeedsASegmentGetsTheReserve(t *testing.T) {
 	})
 }
 
-// New events are refused while there is still room for the other files. The reserve stays with the log.
+// New events are rejected while there is still space for the other files. The reserve stays with the log.
 func TestSpaceNeededByOtherFilesRaisesTheLowWaterMark(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		mem := memfs.New()
@@ -129,8 +129,8 @@ func TestSpaceNeededByOtherFilesRaisesTheLowWaterMark(t *testing.T) {
 	})
 }
 
-// refusedSpares returns a log that has used up its spare and is low on space. Its file system reports plenty of room,
-// but refuses new segments while over is set.
+// rejectedSpares returns a log that has used up its spare and is low on space. Its file system reports plenty of space,
+// but rejects new segments while over is set.
 func rejectedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats func(what string, ok func(Stats) bool)) {
 	over = new(atomic.Bool)
 	mem := memfs.New()
@@ -159,7 +159,7 @@ func rejectedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats
 	return l, over, stats
 }
 
-// The file system reports free space, but refuses a segment. New events are then refused while one segment is still
+// The file system reports free space, but rejects a segment. New events are then rejected while one segment is still
 // ready, so the log does not run out.
 func TestHiddenQuotaStopsNewEventsInTime(t *testing.T) {
 	l, over, stats := rejectedSpares(t, syscall.EDQUOT)
@@ -182,7 +182,7 @@ func TestDroppedSegmentEndsTheLackOfSpace(t *testing.T) {
 }
 
 // Each attempt fills the quota, and the free space does not show that. The log is low on space until the reserve fits.
-func TestAReserveThatAQuotaRefusesIsTriedOnceAMinute(t *testing.T) {
+func TestAReserveThatAQuotaRejectsIsTriedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
 		mem.SetCapacity(1 << 30)

@@ -157,7 +157,7 @@ func (r *rawSegment) scan(t testing.TB) (found, error) {
 }
 
 // TestRecoverDropsTornTail tears the last batch at every byte. A sector is judged by its tag. A cut inside the eight
-// bytes of a tag is refused, because a disk that writes whole sectors cannot cause it.
+// bytes of a tag is rejected, because a disk that writes whole sectors cannot cause it.
 func TestRecoverDropsTornTail(t *testing.T) {
 	before, after, _, _ := threeSegments(t)
 	name, from, to := lastBatch(before, after)

@@ -109,7 +109,7 @@ func TestTheMostPreciseReadingDecides(t *testing.T) {
 	require.EqualValues(t, 20, Decide([]Reading{{Basis: ByWall, Time: 10}, {Basis: ByWall, Time: 20}, {Basis: ByWall, Time: 9000}}, 0), "a minority of wrong wall clocks decides nothing")
 }
 
-func TestASlowAnswerDoesNotSpoilAGoodCopy(t *testing.T) {
+func TestASlowResponseDoesNotSpoilAGoodCopy(t *testing.T) {
 	var real time.Duration
 	c := New(newMachine(&real, "a").source(), Saved{})
 	_, ok := c.Now()

@@ -49,7 +49,7 @@ func TestASealedFileIsOldOrNewAfterAFaultAtAnyStep(t *testing.T) {
 	}
 }
 
-func TestARepeatedRemovalIsDurable(t *testing.T) {
+func TestARetriedRemovalIsDurable(t *testing.T) {
 	disk := memfs.New()
 	require.NoError(t, sealedOn(disk).Save("x"))
 	file := sealedOn(errfs.Wrap(disk, errfs.OnNth(errfs.SyncDir, "/", 1, syscall.EMFILE, nil)))

@@ -37,7 +37,7 @@ func startAlone(t *testing.T) (*Gossip, net.Conn) {
 
 const testHeader = "\xf4\x04prod"
 
-// ping returns memberlist's ping. seq must be below 128. It is the last byte of the ping and of its answer.
+// ping returns memberlist's ping. seq must be below 128. It is the last byte of the ping and of its response.
 func ping(seq byte) []byte { return append([]byte("\x00\x82\xa4Node\xa4n1#0\xa5SeqNo"), seq) }
 
 func compound(part []byte) []byte { return append([]byte{7, 1, 0, byte(len(part))}, part...) }
@@ -48,7 +48,7 @@ func packet(t *testing.T, g *Gossip, message []byte) []byte {
 	return append([]byte(testHeader), sealed...)
 }
 
-// requireIgnored sends a bad packet and then a good ping. The node answers in order.
+// requireIgnored sends a bad packet and then a good ping. The node responds in order.
 func requireIgnored(t *testing.T, g *Gossip, conn net.Conn, bad []byte) {
 	conn.SetDeadline(time.Now().Add(time.Minute))
 	for _, p := range [][]byte{bad, packet(t, g, compound(ping(1)))} {

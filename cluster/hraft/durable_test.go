@@ -62,8 +62,8 @@ func TestNoFollowerHearsOfACommitAboveTheOwnDurableIndex(t *testing.T) {
 	}
 }
 
-// A former leader holds unsynced entries. The new leader sends them again, and counts the answer.
-func TestFollowerSyncsEntriesItAlreadyHasBeforeItAnswers(t *testing.T) {
+// A former leader holds unsynced entries. The new leader sends them again, and counts the response.
+func TestFollowerSyncsEntriesItAlreadyHasBeforeItResponds(t *testing.T) {
 	own := newFakeOwnLog(7, 9)
 	tr := &Transport{own: own, done: make(chan struct{})}
 	ask := func(entries ...uint64) (raft.RPC, chan raft.RPCResponse) {
@@ -156,8 +156,8 @@ func wired(t *testing.T, own OwnLog) (a, b *Transport) {
 }
 
 // A former leader holds unsynced entries. Raft does not store them again when the next leader sends them, so the
-// transport must delay the answer.
-func TestTheTransportAnswersEntriesOnlyWhenTheyAreDurable(t *testing.T) {
+// transport must delay the response.
+func TestTheTransportRespondsToEntriesOnlyWhenTheyAreDurable(t *testing.T) {
 	own := newFakeOwnLog(7, 9)
 	a, b := wired(t, own)
 	go func() { // plays Raft, which counts the entries in the log

@@ -39,7 +39,7 @@ func (p pipelined) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress
 	return newPipeline(under, p.ours, string(id)), nil
 }
 
-// The failed read ends the goroutine that sends entries. Its companion, which reads the answers, must end too.
+// The failed read ends the goroutine that sends entries. Its companion, which reads the responses, must end too.
 func TestRaftStopsAfterAFailedReadEndedItsSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := func(id raft.ServerID, log raft.LogStore, trans raft.Transport) *raft.Raft {

@@ -34,7 +34,7 @@ func TestARequestWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 	}
 }
 
-func TestAnAnswerWhoseTermLeapsNeverReachesRaft(t *testing.T) {
+func TestAResponseWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 	a, b := wired(t, NewLogStore(durableLog{}))
 	var term atomic.Uint64
 	go func() {
@@ -54,7 +54,7 @@ func TestAnAnswerWhoseTermLeapsNeverReachesRaft(t *testing.T) {
 		term.Store(responded)
 		for name, send := range everyRPC(a, raft.RPCHeader{}) {
 			err := send()
-			require.Equal(t, responded > maxLeap && name != "timeout", err != nil, "%s: %v", name, err) // that answer has no term
+			require.Equal(t, responded > maxLeap && name != "timeout", err != nil, "%s: %v", name, err) // that response has no term
 		}
 		p, err := a.AppendEntriesPipeline("b", "b")
 		require.NoError(t, err)

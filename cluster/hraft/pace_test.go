@@ -99,7 +99,7 @@ func TestATransferIsFasterThanTheLogGrows(t *testing.T) {
 	})
 }
 
-// The client writes twice a second and waits 250 ms for each answer, so few samples see it. The other samples must not
+// The client writes twice a second and waits 250 ms for each response, so few samples see it. The other samples must not
 // take the leader for idle and raise the rate.
 func TestATransferYieldsToASlowWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

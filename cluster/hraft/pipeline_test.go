@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Raft stops reading answers after the first failure, but its sender may have sent more by then. The sender used
+// Raft stops reading responses after the first failure, but its sender may have sent more by then. The sender used
 // to hang in AppendEntries for ever. That blocked all traffic to the peer, and leaked the goroutine at a stop.
 func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 	for name, response := range map[string]raft.AppendEntriesResponse{

@@ -18,7 +18,7 @@ import (
 	"penstock/internal/vnet"
 )
 
-// answerAll stands in for Raft: it accepts every RPC, and counts them.
+// respondToAll stands in for Raft: it accepts every RPC, and counts them.
 func respondToAll(tr *Transport) *atomic.Int32 {
 	var count atomic.Int32
 	go func() {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// flood is a port at which a stranger's connection is always waiting.
+// flood is a port at which an unauthenticated connection is always waiting.
 type flood struct {
 	net.Listener
 	accepted atomic.Int64

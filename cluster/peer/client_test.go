@@ -44,7 +44,7 @@ func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 	return s, c, l
 }
 
-func TestCallsShareAConnectionAndAnswerInAnyOrder(t *testing.T) {
+func TestCallsShareAConnectionAndRespondInAnyOrder(t *testing.T) {
 	s, c, _ := peerPair(t)
 	release := make(chan struct{})
 	s.Handle("slow", FewSlots, func(ctx context.Context, from string, body []byte) ([]byte, error) {
@@ -109,7 +109,7 @@ func TestLostConnectionEndsEveryCallOnItAsStarted(t *testing.T) {
 	require.NoError(t, err, "the client dials again")
 }
 
-func TestTooManyRequestsAreRefusedBeforeTheyStart(t *testing.T) {
+func TestTooManyRequestsAreRejectedBeforeTheyStart(t *testing.T) {
 	s, c, _ := peerPair(t)
 	release := make(chan struct{})
 	s.Handle("wait", 2, func(context.Context, string, []byte) ([]byte, error) { <-release; return nil, nil })

@@ -103,7 +103,7 @@ func TestBothEndsAbortAHandshakeWithoutTheKey(t *testing.T) {
 }
 
 // Otherwise an attacker at a stopped node's address could relay the proof to a peer.
-func TestARefusedHeaderGetsNoProof(t *testing.T) {
+func TestARejectedHeaderGetsNoProof(t *testing.T) {
 	near, far := tcpPair(t)
 	go func() {
 		defer far.Close()
@@ -130,7 +130,7 @@ func TestProofCannotBeReused(t *testing.T) {
 	proof := said[len(said)-gossip.ProofSize:]
 	opening := said[:len(said)-gossip.ProofSize]
 
-	// attempt opens a connection with the given bytes, and derives its answer from the acceptor's bytes.
+	// attempt opens a connection with the given bytes, and derives its response from the acceptor's bytes.
 	attempt := func(opening []byte, respond func(nonce, proof []byte) []byte) error {
 		near, far := tcpPair(t)
 		far.SetDeadline(time.Now().Add(5 * time.Second))
@@ -184,8 +184,8 @@ func (r *recorder) Write(b []byte) (int, error) {
 	return r.Conn.Write(b)
 }
 
-// A node of a version without proofs is refused in both directions, and the error names the reason.
-func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
+// A node of a version without proofs is rejected in both directions, and the error names the reason.
+func TestAnotherVersionIsRejectedWithTheReason(t *testing.T) {
 	rejected := make(chan string, 1)
 	l, err := plainEndpoint(t).Listen("raft", "127.0.0.1:0", Policy{
 		Allowed: anyHeader, Rejected: func(reason, _ string) { rejected <- reason }})

@@ -32,7 +32,7 @@ func TestNoCallerOrChannelTakesAllSlots(t *testing.T) {
 	}
 }
 
-func TestAFullMethodLeavesRoomForOtherMethodsAndForTheNodesThemselves(t *testing.T) {
+func TestAFullMethodLeavesSpaceForOtherMethodsAndForTheNodesThemselves(t *testing.T) {
 	s, c, _ := peerPair(t)
 	started, release := make(chan struct{}), make(chan struct{})
 	defer close(release)

@@ -78,7 +78,7 @@ func (n *tlsNode) addr() string { return n.listener.Addr().String() }
 func (n *tlsNode) connect(to *tlsNode, kind Kind) (net.Conn, error) {
 	conn, err := n.Dial(n.t.Context(), to.addr(), Header{Kind: kind, From: n.id, To: to.id})
 	if late, ok := errors.AsType[*net.OpError](err); ok && late.Op == "dial" && late.Timeout() {
-		// The kernel answers a dial, not the node. A busy machine can miss DialTimeout, and a member then dials again.
+		// The kernel responds to a dial, not the node. A busy machine can miss DialTimeout, and a member then dials again.
 		conn, err = n.Dial(n.t.Context(), to.addr(), Header{Kind: kind, From: n.id, To: to.id})
 	}
 	if err != nil {
@@ -122,7 +122,7 @@ func TestNeighbouringModesConnectAndPreferTLS(t *testing.T) {
 	}
 }
 
-// impostors returns certificates that must not pass for node n1, by the reason of their refusal.
+// impostors returns certificates that must not pass for node n1, by the reason of their rejection.
 func impostors(ca *certs.Authority) map[string][]tls.Certificate {
 	issue := func(ca *certs.Authority, kind certs.Kind, name string, notAfter time.Time) []tls.Certificate {
 		pair := must(ca.Issue(kind, name, nil, notAfter))
@@ -181,7 +181,7 @@ func TestACertificateDoesNotReplaceTheGossipKey(t *testing.T) {
 	require.ErrorIs(t, err, gossip.ErrKey)
 }
 
-func TestTheAnswerToAHelloMustNameTheHolderOfTheCertificate(t *testing.T) {
+func TestTheResponseToAHelloMustNameTheOwnerOfTheCertificate(t *testing.T) {
 	ca := newCA()
 	a, b := newTLSNode(t, "a", "gossip", certs.Require, ca), newTLSNode(t, "b", "gossip", certs.Require, ca)
 	conn := must(a.Dial(t.Context(), b.addr(), Header{Kind: KindHello, From: "a"}))

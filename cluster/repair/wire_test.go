@@ -51,7 +51,7 @@ func TestRepairMessagesRoundTrip(t *testing.T) {
 	}
 }
 
-func FuzzRepairAnswer(f *testing.F) {
+func FuzzRepairResponse(f *testing.F) {
 	f.Add((&repairResponse{committed: 9, next: 5, entries: []*raft.Log{{Index: 3, Term: 2, Data: []byte("data")}}}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)) // get past it

@@ -86,7 +86,7 @@ func TestAStartingNodeNoticesEverythingThatItsLogLacks(t *testing.T) {
 	}
 }
 
-func TestTheOnlyVoterRefusesALogThatEndsBeforeItsMembers(t *testing.T) {
+func TestTheOnlyVoterRejectsALogThatEndsBeforeItsMembers(t *testing.T) {
 	for index, rejected := range map[uint64]bool{50: false, 51: true} {
 		r := replicaOf(t, &fakeLog{last: 50, term: 3}, 0, 50)
 		conf := votersOf("n1", "n2")
@@ -97,7 +97,7 @@ func TestTheOnlyVoterRefusesALogThatEndsBeforeItsMembers(t *testing.T) {
 	}
 }
 
-func TestANodeVouchesOnlyForDurableEntries(t *testing.T) {
+func TestANodeConfirmsOnlyDurableEntries(t *testing.T) {
 	r := replicaOf(t, &fakeLog{base: 20, last: 50, unsynced: 1, term: 3}, 0, 0)
 	end, err := r.DurableEnd()
 	require.NoError(t, err)

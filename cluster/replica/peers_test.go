@@ -8,7 +8,7 @@ import (
 	"penstock/cluster/datadir"
 )
 
-// Security hole 2a: one hello under a false name, or one lie about a third node, made every node refuse the victim for
+// Security hole 2a: one hello under a false name, or one lie about a third node, made every node reject the victim for
 // good.
 func TestForgedHelloOrHearsayCannotLockANodeOut(t *testing.T) {
 	open := func(t *testing.T) *PeerStore {

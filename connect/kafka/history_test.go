@@ -152,7 +152,7 @@ func TestAnUncleanElectionIsAGap(t *testing.T) {
 	require.Contains(t, sign, "no longer reaches offset 1")
 }
 
-func TestMovedAndLeaderlessPartitionsLoseAndRepeatNothing(t *testing.T) {
+func TestMovedAndLeaderlessPartitionsLoseAndDuplicateNothing(t *testing.T) {
 	parallel(t)
 	h := newHost(topicIn(t, kafkatest.Start(t, kafkatest.Options{Brokers: 2}), 2))
 	h.Produce(1, "a", "b", "c")

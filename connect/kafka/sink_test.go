@@ -63,7 +63,7 @@ func TestOpenTransactionOfAnotherEmitterHidesNoMarks(t *testing.T) {
 	require.Equal(t, "A", b.deliver(next, batchOf(2)))
 }
 
-func TestRefusedEventFailsAloneAndTheOthersKeepTheirOrder(t *testing.T) {
+func TestRejectedEventFailsAloneAndTheOthersKeepTheirOrder(t *testing.T) {
 	b, batch := startBrokers(t), batchOf(1, 2, 3, 4, 5)
 	batch.Deliveries[1].Event.Data = noise(2 << 20)
 	batch.Deliveries[3].Event.Type = string(noise(2 << 20))
@@ -71,7 +71,7 @@ func TestRefusedEventFailsAloneAndTheOthersKeepTheirOrder(t *testing.T) {
 	require.Equal(t, []string{"1", "3", "5"}, b.committed())
 }
 
-func TestRefusedEventHoldsBackTheLaterOnesIfTheChannelParks(t *testing.T) {
+func TestRejectedEventHoldsBackTheLaterOnesIfTheChannelParks(t *testing.T) {
 	b, batch := startBrokers(t), batchOf(1, 2, 3, 4)
 	batch.Parks, batch.Deliveries[1].Event.Data = true, noise(2<<20)
 	require.Equal(t, "DFFF", b.deliver(b.sink(1), batch))

@@ -77,7 +77,7 @@ func TestAFirstStartAndASkipBeginAtWhateverIsOldest(t *testing.T) {
 	require.True(t, plugin.IsGap(arrive(cursors[2], 3)), "this source had a place")
 }
 
-func TestCheckRefusesASealedStreamAndPriorityGroups(t *testing.T) {
+func TestCheckRejectsASealedStreamAndPriorityGroups(t *testing.T) {
 	s := startServer(t, nil)
 	s.createConsumer(suite.Map{"priority_groups": []string{"g"}, "priority_policy": "overflow"})
 	require.Contains(t, suite.Problems(t, Source{}, s.config(suite.Map{"consumer": "C"})), "priority groups")

@@ -12,7 +12,7 @@ import (
 	"penstock/plugin"
 )
 
-func TestSinkDropsARepeatButNotAReplayJob(t *testing.T) {
+func TestSinkDropsADuplicateButNotAReplayJob(t *testing.T) {
 	s := startServer(t, nil)
 	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
 	batch := suite.Batch(1, "1", `"`+strings.Repeat("x", 1<<20)+`"`, "3")

@@ -28,7 +28,7 @@ func (s *server) sourceSuite(config suite.Map, lostRequest string) suite.Source 
 		Write: func(numbers []int) error {
 			var bodies []string
 			for _, n := range numbers {
-				// The padding makes the source pull often, so that there are answers to lose.
+				// The padding makes the source pull often, so that there are responses to lose.
 				bodies = append(bodies, fmt.Sprintf(`{"n":%d,"padding":"%4000s"}`, n, ""))
 			}
 			return write(bodies...)

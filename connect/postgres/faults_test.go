@@ -17,7 +17,7 @@ import (
 	"penstock/connect/internal/systems"
 )
 
-// system loses the answers to requests that contain marker.
+// system loses the responses to requests that contain marker.
 func system(t *testing.T, db *pgtest.Server, marker string, config suite.Map) suite.System {
 	proxy := suite.NewProxy(t, db.Addr)
 	return suite.System{
@@ -97,7 +97,7 @@ const transactions = `DO $$ BEGIN FOR t IN %d..%d LOOP
 	COMMIT;
 END LOOP; END $$`
 
-// A trigger counts the changes at the target, because a repeated upsert would leave no other trace.
+// A trigger counts the changes at the target, because a duplicateed upsert would leave no other trace.
 const countChanges = `CREATE TABLE applied ();
 	CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO applied DEFAULT VALUES; RETURN NULL; END';
 	CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON accounts FOR EACH ROW EXECUTE FUNCTION note();

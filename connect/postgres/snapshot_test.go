@@ -85,7 +85,7 @@ func TestSnapshotHasTheRowsThatTheStreamWouldHaveSent(t *testing.T) {
 	})
 }
 
-func TestSnapshotRefusesTablesThatItCannotReadInFull(t *testing.T) {
+func TestSnapshotRejectsTablesThatItCannotReadInFull(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	db := pgtest.New(t)

@@ -60,7 +60,7 @@ func surviveFaults(t *testing.T, server *s3test.Server) {
 }
 
 // Dead letters of one batch can be replayed one by one, all under the batch's id.
-func TestPartsOfABatchAreNeitherLostNorRepeated(t *testing.T) {
+func TestPartsOfABatchAreNeitherLostNorDuplicated(t *testing.T) {
 	systems.Only(t)
 	server := s3test.New(t)
 	whole := suite.Batch(0, strings.Fields("0 1 2 3 4 5 6 7 8 9")...)
@@ -118,7 +118,7 @@ func TestTLSIsVerifiedAndTheCheckQuotesTheServer(t *testing.T) {
 	require.Equal(t, "delivered", suite.Deliver(t, suite.OpenSink(t, Sink{}, suite.Instance(t, config)), suite.Batch(1, "{}")))
 }
 
-func TestOpenClassifiesAnswersAndRefusesAServerThatOverwrites(t *testing.T) {
+func TestOpenClassifiesResponsesAndRejectsAServerThatOverwrites(t *testing.T) {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	for status, want := range map[int]string{200: "ignores If-None-Match", 403: "status 403", 409: "status 409", 503: "status 503"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))

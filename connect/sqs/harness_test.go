@@ -17,7 +17,7 @@ import (
 	"penstock/connect/internal/systems"
 )
 
-// server is one queue in the emulator kumo, behind a gateway. The gateway adds the refusals that kumo lacks. It also
+// server is one queue in the emulator kumo, behind a gateway. The gateway adds the rejections that kumo lacks. It also
 // restarts in kumo's place, because kumo loses messages in flight when it restarts.
 type server struct {
 	t               *testing.T
@@ -77,7 +77,7 @@ func (s *server) call(ctx context.Context, action string, in suite.Map, out any)
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// ServeHTTP refuses an unknown access key, and each entry whose body contains an error code.
+// ServeHTTP rejects an unknown access key, and each entry whose body contains an error code.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var in, out suite.Map
 	if err := json.NewDecoder(r.Body).Decode(&in); err != nil {

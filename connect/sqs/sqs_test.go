@@ -78,7 +78,7 @@ func TestEachEntryGetsItsOwnResultOverTLS(t *testing.T) {
 	require.Equal(t, []string{"1", "4"}, s.ids())
 }
 
-func TestAFIFOQueueKeepsTheOrderAndDropsARepeat(t *testing.T) {
+func TestAFIFOQueueKeepsTheOrderAndDropsADuplicate(t *testing.T) {
 	s := startServer(t, "q.fifo")
 	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(nil)))
 	deliver := func(second string) string {

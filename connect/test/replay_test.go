@@ -12,7 +12,7 @@ import (
 	"penstock/connect/internal/systems"
 )
 
-func TestReplaysAndNewEmittersAreNotTakenForRepeats(t *testing.T) {
+func TestReplaysAndNewEmittersAreNotTakenForDuplicates(t *testing.T) {
 	systems.Only(t)
 	db, bucket, c := pgtest.New(t), s3test.New(t), suite.StartCluster(t)
 	table := func(name string) suite.Map {

@@ -39,7 +39,7 @@ func startDatabase(t *testing.T) *database {
 	d := &database{bin: filepath.Dir(found[0]), dir: dir}
 
 	attr := &syscall.SysProcAttr{}
-	if os.Getuid() == 0 { // PostgreSQL refuses to run as root
+	if os.Getuid() == 0 { // PostgreSQL will not run as root
 		const nobody = 65534
 		attr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
 		require.NoError(t, os.Chown(dir, nobody, nobody))

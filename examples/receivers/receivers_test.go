@@ -78,7 +78,7 @@ func payment(id string, cents int) event.Event {
 	return event.Event{ID: id, Source: "/café", Type: "paid", DataKind: event.DataJSON, Data: fmt.Appendf(nil, `{"cents":%d}`, cents)}
 }
 
-// deliver makes one attempt with Penstock's webhook emitter. It returns the status, or 0 without an answer.
+// deliver makes one attempt with Penstock's webhook emitter. It returns the status, or 0 without a response.
 func deliver(t *testing.T, address string, events ...event.Event) int {
 	s, err := webhook.New(webhook.Config{Webhook: spec.Webhook{
 		URL: address, Secrets: []string{otherSecret, secret}, Timeout: spec.Duration(time.Minute),

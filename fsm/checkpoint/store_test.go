@@ -120,14 +120,14 @@ func TestALeftoverOfReplaceIsRemoved(t *testing.T) {
 	require.NoFileExists(t, path+".new")
 }
 
-func TestASecondProcessIsRefused(t *testing.T) {
+func TestASecondProcessIsRejected(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state")
 	open(t, path)
 	_, err := Open(path, Config{})
 	require.ErrorIs(t, err, ErrInUse)
 }
 
-func TestANewerFormatIsRefused(t *testing.T) {
+func TestANewerFormatIsRejected(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state")
 	require.NoError(t, open(t, path).Close())
 	db, err := bolt.Open(path, 0o600, nil)
@@ -150,7 +150,7 @@ func TestAStalledWriteIsFatal(t *testing.T) { // I11
 	require.NoError(t, s.Close())
 }
 
-func TestAClosedStoreRefuses(t *testing.T) {
+func TestAClosedStoreRejectsCalls(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state"))
 	require.NoError(t, s.Close())
 	require.Error(t, s.Write(nil, nil))

@@ -12,7 +12,7 @@ type proposerFunc func(command []byte) ([]byte, error)
 
 func (f proposerFunc) Propose(_ context.Context, command []byte) ([]byte, error) { return f(command) }
 
-func TestCommitReturnsARefusalAsAResult(t *testing.T) {
+func TestCommitReturnsARejectionAsAResult(t *testing.T) {
 	rejection := PlainResult{Status: TooMany, Message: "why"}
 	rejecting := proposerFunc(func(command []byte) ([]byte, error) {
 		require.Equal(t, Encode(Yield{Index: 7}), command)

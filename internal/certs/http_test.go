@@ -19,7 +19,7 @@ import (
 	"penstock/internal/semaphore"
 )
 
-// serve answers each request with its protocol and its caller: plaintext, anonymous, or a certificate's name.
+// serve responds to each request with its protocol and its caller: plaintext, anonymous, or a certificate's name.
 func serve(t *testing.T, port *Port) (addr string) {
 	server := &http.Server{
 		ReadHeaderTimeout: time.Minute,
@@ -171,7 +171,7 @@ func TestHandshakesAreBoundedInCPUTimeAndSize(t *testing.T) {
 	})
 }
 
-// deaf sends its ClientHello and never reads the answer.
+// deaf sends its ClientHello and never reads the response.
 type deaf struct{ net.Conn }
 
 func (deaf) Read([]byte) (int, error) { return 0, io.EOF }

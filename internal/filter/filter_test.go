@@ -68,7 +68,7 @@ func TestEvaluationStopsAtTheCostLimit(t *testing.T) {
 	require.Equal(t, Failed, verdictOf(t, cubic, order(`[`+strings.Repeat("1,", 5000)+`1]`)))
 }
 
-func TestBadExpressionsAreRefusedWithTheirPosition(t *testing.T) {
+func TestBadExpressionsAreRejectedWithTheirPosition(t *testing.T) {
 	for text, want := range map[string]string{
 		`data.a ==`:                     "emitters[e].filter: 1:10: Syntax error",
 		`event.typ == "a"`:              "1:6: undeclared reference",

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestUnusableKeysAndInboundPartsAreRefused(t *testing.T) {
+func TestUnusableKeysAndInboundPartsAreRejected(t *testing.T) {
 	const inbound = `order: none, inbound: {secrets: ["${env:A}"], `
 	for _, c := range []struct{ fields, want string }{
 		{`order: key, key_from: [customer]`, `key_from[0]: "customer" is not a JSON Pointer`},

@@ -24,7 +24,7 @@ func parseOne(t *testing.T, doc string) Channel {
 	return list[0]
 }
 
-// A channel forgets its oldest ids early rather than refuse events, unless it promises to accept no event twice.
+// A channel forgets its oldest ids early rather than reject events, unless it promises to accept no event twice.
 func TestOnFullFollowsFromTheSemantics(t *testing.T) {
 	for semantics, want := range map[Semantics]string{AtMostOnce: OnFullShorten, AtLeastOnce: OnFullShorten, ExactlyOnce: OnFullReject} {
 		c, err := ParseJSON([]byte(`{"name":"a","order":"none","semantics":"` + string(semantics) + `","dedup":{"window":"1h"}}`))
@@ -191,7 +191,7 @@ func TestSchemaIsKeptAsJSON(t *testing.T) {
 	require.Equal(t, c, again)
 }
 
-// If a bound became a string, the schema would be refused at best. At worst, an enum or const would silently change.
+// If a bound became a string, the schema would be rejected at best. At worst, an enum or const would silently change.
 func TestNumbersOfAYAMLSchemaAreNumbers(t *testing.T) {
 	for yaml, want := range map[string]string{
 		"1e3": "1000", "+1e3": "1000", "-2.5E-7": "-2.5e-7", "18446744073709551616": "18446744073709552000", "0.12345678901234567890": "0.12345678901234568",
@@ -253,7 +253,7 @@ func TestUnitsRoundTrip(t *testing.T) {
 	}
 }
 
-// A bare number, an unknown unit and a negative duration are refused with the rule.
+// A bare number, an unknown unit and a negative duration are rejected with the rule.
 func TestDurationsNeedAUnit(t *testing.T) {
 	for in, want := range map[string]string{"30": "has no unit", "5seconds": "h, m, s, ms", "-1s": "is negative", "": "want numbers", "-30": "has no unit"} {
 		_, err := ParseDuration(in)

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAQueueRefusesSettingsThatItWouldIgnore(t *testing.T) {
+func TestAQueueRejectsSettingsThatItWouldIgnore(t *testing.T) {
 	for more, want := range map[string]string{
 		"start: latest":                 "",
 		"queue: {lease: 0s}":            "",

@@ -123,7 +123,7 @@ func TestExpensiveKeywordsAreStopped(t *testing.T) {
 }
 
 // The check recurses for each level of the data and each chained subschema. It must not overflow the stack.
-func TestADeepEventAgainstALongChainOfReferencesIsRefused(t *testing.T) {
+func TestADeepEventAgainstALongChainOfReferencesIsRejected(t *testing.T) {
 	chain := listOf(1500, func(i int) string { return fmt.Sprintf(`"d%d":{"$ref":"#/$defs/d%d"}`, i, i+1) })
 	s := compiled(t, `{"$ref":"#/$defs/d0","$defs":{`+chain+`,"d1500":{"items":{"$ref":"#/$defs/d0"}}}}`)
 	require.NoError(t, s.Check(context.Background(), decoded(t, nestedLists(20))))

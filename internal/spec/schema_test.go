@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSchemaAcceptsValidAndRefusesInvalidData(t *testing.T) {
+func TestSchemaAcceptsValidAndRejectsInvalidData(t *testing.T) {
 	s, err := CompileSchema(RawJSON(`{
 		"type": "object", "required": ["id", "items"], "additionalProperties": false,
 		"properties": {"id": {"type": "string", "minLength": 1}, "items": {"type": "array", "items": {"$ref": "#/$defs/item"}, "minItems": 1}},
@@ -35,7 +35,7 @@ func TestSchemaAcceptsValidAndRefusesInvalidData(t *testing.T) {
 	}
 }
 
-func TestInvalidOrExpensiveSchemaIsRefused(t *testing.T) {
+func TestInvalidOrExpensiveSchemaIsRejected(t *testing.T) {
 	var doubling strings.Builder
 	doubling.WriteString(`{"$ref":"#/$defs/d0","$defs":{`)
 	for i := range 40 {

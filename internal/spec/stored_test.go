@@ -26,7 +26,7 @@ func TestStoredFormHasTheKeysThatUsersWrite(t *testing.T) {
 	require.Equal(t, []Change{{"emitters[e].batch.events", []byte("7"), []byte("8")}}, Diff(&c, &next))
 }
 
-func TestUnusableURLsAreRefusedButStillLoad(t *testing.T) {
+func TestUnusableURLsAreRejectedButStillLoad(t *testing.T) {
 	for address, want := range map[string]string{
 		"http://h/notify?team=on call":  "white space",
 		"http://h/hook ":                "white space",

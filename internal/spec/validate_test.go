@@ -19,7 +19,7 @@ func valid() Channel {
 	return c
 }
 
-func TestEachRuleRefusesWithItsField(t *testing.T) {
+func TestEachRuleRejectsWithItsField(t *testing.T) {
 	ok := valid()
 	require.NoError(t, ok.Validate())
 	for name, c := range map[string]struct {
@@ -119,8 +119,8 @@ func TestAllProblemsAreReportedAtOnce(t *testing.T) {
 	}
 }
 
-// P4: exactly-once is refused unless every destination recognises repeats.
-func TestExactlyOnceIsRefusedWhereItCannotBeKept(t *testing.T) {
+// P4: exactly-once is rejected unless every destination recognises duplicates.
+func TestExactlyOnceIsRejectedWhereItCannotBeKept(t *testing.T) {
 	exact := func() Channel {
 		c := valid()
 		c.Semantics, c.Dedup = ExactlyOnce, Dedup{Window: Duration(time.Hour), OnFull: OnFullReject}

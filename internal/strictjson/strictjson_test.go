@@ -14,7 +14,7 @@ type request struct {
 	Force  bool     `json:"force"`
 }
 
-func TestMistakesThatEncodingJSONIgnoresAreRefusedWithTheirPosition(t *testing.T) {
+func TestMistakesThatEncodingJSONIgnoresAreRejectedWithTheirPosition(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`{"ids":["a"]}{"ids":["b"]}`, `1:14: unexpected data after the JSON value`},
 		{"{\"ids\":[\"a\"]}\n{\"ids\":[\"b\"]}\n", `2:1: unexpected data after the JSON value`},

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// crowded has a limited number of free descriptors. A KeepingFS that releases one of its own makes room for one more
+// crowded has a limited number of free descriptors. A KeepingFS that releases one of its own frees space for one more
 // file.
 type crowded struct {
 	FS

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestHoldersTakeTurnsWhileVirtualTimePasses(t *testing.T) {
+func TestActiveNodesTakeTurnsWhileVirtualTimePasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Mutex
 		var holders sync.WaitGroup

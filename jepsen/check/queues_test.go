@@ -47,7 +47,7 @@ func TestTheCheckOfQueuesFindsEachBrokenPromise(t *testing.T) {
 	}
 }
 
-func TestAChangeMayBeRefusedOnlyIfItTookAsLongAsTheLeaseThatItAskedFor(t *testing.T) {
+func TestAChangeMayBeRejectedOnlyIfItTookAsLongAsTheLeaseThatItAskedFor(t *testing.T) {
 	for took, allowed := range map[time.Duration]bool{time.Second: false, 5 * time.Second: true} {
 		seen := []history.Seen{{ID: "a", Receives: 1}}
 		in := Input{Ops: []history.Op{

@@ -17,7 +17,7 @@ const (
 	timedTTL    = 10 * time.Second
 )
 
-// timed is the evidence of a run in which one id is sent three times and one event is refused until its ttl ends.
+// timed is the evidence of a run in which one id is sent three times and one event is rejected until its ttl ends.
 type timed struct {
 	Input
 	seq     uint64
@@ -163,7 +163,7 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 	}
 }
 
-// refused records an attempt of a node at the event doomed-1 in each second from one time of the run to another.
+// rejected records an attempt of a node at the event doomed-1 in each second from one time of the run to another.
 func (in *timed) rejected(node string, from, to time.Duration) {
 	for at := from; at <= to; at += time.Second {
 		in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began + int64(at), From: node, Events: []string{"/jepsen/c doomed-1"}})

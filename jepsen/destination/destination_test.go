@@ -14,7 +14,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-func TestEachAttemptIsLoggedBeforeItsAnswer(t *testing.T) {
+func TestEachAttemptIsLoggedBeforeItsResponse(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d.jsonl")
 	s, err := New(path, nil)
 	require.NoError(t, err)
@@ -77,7 +77,7 @@ func post(base, emitter, id string) int {
 	return resp.StatusCode
 }
 
-// Only the refusals of the targeted emitter's destination confirm a fault.
+// Only the rejections of the targeted emitter's destination confirm a fault.
 func TestFailuresAreCountedByEmitter(t *testing.T) {
 	s, err := New(filepath.Join(t.TempDir(), "d.jsonl"), nil)
 	require.NoError(t, err)

@@ -71,7 +71,7 @@ func TestAnEmptyListMakesAnEmptyPlan(t *testing.T) {
 	require.Empty(t, kinds)
 }
 
-func TestExpandRefusesAnUnknownKind(t *testing.T) {
+func TestExpandRejectsAnUnknownKind(t *testing.T) {
 	_, err := Expand([]string{"kill", "earthquake"})
 	require.ErrorContains(t, err, "earthquake")
 	kinds, err := Expand([]string{"kill", "crash"})

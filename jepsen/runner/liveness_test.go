@@ -27,7 +27,7 @@ func TestMembersAreTheNodesAndAllHaveAVote(t *testing.T) {
 	require.ErrorContains(t, membersAre(demoted, ids), "n2r1 is a nonvoter")
 }
 
-func TestAWriterThatNeverHadAnAnswerFailsTheRun(t *testing.T) {
+func TestAWriterThatNeverHadAResponseFailsTheRun(t *testing.T) {
 	r := &run{o: Options{Quiet: true}}
 	r.settled(nil)
 	r.settled([]string{"o1 at o1-7 of orders"})
@@ -42,7 +42,7 @@ func TestAWriterThatNeverHadAnAnswerFailsTheRun(t *testing.T) {
 	}
 }
 
-// A node's highest index is kept even if its next answer is missing.
+// A node's highest index is kept even if its next response is missing.
 func TestTheHighestAppliedIndexIsARunningMaximum(t *testing.T) {
 	out, err := history.Create[history.Observation](filepath.Join(t.TempDir(), "o.jsonl"))
 	require.NoError(t, err)

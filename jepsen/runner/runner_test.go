@@ -171,7 +171,7 @@ func TestOnlyALongRunOutlivesItsChannelsRetention(t *testing.T) {
 	}
 }
 
-func TestATimeTooShortForTheKindsIsRefusedBeforeTheRun(t *testing.T) {
+func TestATimeTooShortForTheKindsIsRejectedBeforeTheRun(t *testing.T) {
 	for seed := range uint64(20) {
 		o := Defaults()
 		o.Nemesis, o.Seed, o.Binary = []string{"all"}, seed, os.Args[0]

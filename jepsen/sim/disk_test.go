@@ -21,7 +21,7 @@ func TestOnlyABitInItsOwnBlockExcusesAStraySector(t *testing.T) {
 	require.NotEmpty(t, problem(0, 100), "a node must repair any other damage")
 }
 
-func TestMendingSparesASegmentWhoseTagOnlyBeginsAlike(t *testing.T) {
+func TestFixingSparesASegmentWhoseTagOnlyBeginsAlike(t *testing.T) {
 	disk, healthy, damaged := memfs.New(), make([]byte, sectorBytes), make([]byte, sectorBytes)
 	healthy[504], healthy[511] = 3, 0xaa
 	damaged[504], damaged[511] = 3, 0xbb

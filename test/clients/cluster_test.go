@@ -97,7 +97,7 @@ func (c *cluster) read(channel string) (events []client.TailEvent) {
 	return events
 }
 
-func TestEachRefusalOfARealNodeFailsOneEvent(t *testing.T) {
+func TestEachRejectionOfARealNodeFailsOneEvent(t *testing.T) {
 	systems.Only(t)
 	c := startCluster(t, "limits: {events: 20, body_bytes: 8KiB, event_bytes: 2KiB, depth: 4}\n")
 	valid := command{Key: "k", Data: map[string]int{"n": 1}}
@@ -115,7 +115,7 @@ func TestEachRefusalOfARealNodeFailsOneEvent(t *testing.T) {
 			{Key: "k", Data: valid.Data, Extensions: map[string]string{"Upper": "x"}},
 			{Key: "k", Data: json.RawMessage(`{"a":[[[[[[1]]]]]]}`)},
 			{Key: "k", Pad: 3000},
-			{Key: "k", Pad: 8 << 20},                            // the node answers before the end of the upload
+			{Key: "k", Pad: 8 << 20},                            // the node responds before the end of the upload
 			{Key: "k", Data: map[string]int{"n": 2}, ID: "0-0"}, // a conflict
 		} {
 			want = append(want, d.enqueueMany(fmt.Sprint(i, "-"), 50, valid)...)

@@ -53,7 +53,7 @@ type command struct {
 
 // report is a line from a driver.
 type report struct {
-	// Kind is "returned" once for each command, "outcome" once for each event, and "retry" for each repeated request.
+	// Kind is "returned" once for each command, "outcome" once for each event, and "retry" for each retried request.
 	Kind  string `json:"kind"`
 	Error string `json:"error,omitempty"`
 

@@ -82,7 +82,7 @@ func (s *saboteur) serve(w http.ResponseWriter, r *http.Request, node string) {
 			_ = conn.Close()
 		}
 		panic(http.ErrAbortHandler)
-	case holdRequest: // it arrives before or after its repeat
+	case holdRequest: // it arrives before or after its retry
 		s.late.Go(func() { time.Sleep(rand.N(20 * time.Millisecond)); s.forward(r, body, node) })
 		panic(http.ErrAbortHandler)
 	}
@@ -103,7 +103,7 @@ func (s *saboteur) serve(w http.ResponseWriter, r *http.Request, node string) {
 	_, _ = w.Write(response)
 }
 
-// forward returns nil if the node gives no whole answer.
+// forward returns nil if the node gives no whole response.
 func (s *saboteur) forward(r *http.Request, body []byte, node string) (*http.Response, []byte) {
 	out, err := http.NewRequest(r.Method, "http://"+node+r.RequestURI, bytes.NewReader(body))
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // The scripts check what only their language has, such as exceptions in callbacks. The id of a request's first event
-// chooses the answer.
+// chooses the response.
 func TestTheLibrariesSurviveTheTrapsOfTheirLanguages(t *testing.T) {
 	systems.Only(t)
 	scripts := map[string]string{

@@ -120,7 +120,7 @@ func encodes(t *testing.T, language string) {
 	require.Equal(t, "Bearer "+token, calls[0].request.Header.Get("Authorization"))
 }
 
-// lostAnswers are the ways in which a committed request can look to its sender.
+// lostResponses are the ways in which a committed request can look to its sender.
 var lostResponses = []func(*call){
 	func(*call) { panic(http.ErrAbortHandler) },
 	func(c *call) { c.Header().Set("Content-Length", "100"); fmt.Fprint(c, `{"events":[`) },
@@ -136,7 +136,7 @@ var lostResponses = []func(*call){
 	func(c *call) { c.page(200) },
 	func(c *call) { fmt.Fprint(c, `{"events":[]}`) },
 	func(c *call) { <-c.request.Context().Done() },
-	func(c *call) { // an answer that trickles
+	func(c *call) { // a response that trickles
 		for ; c.request.Context().Err() == nil; time.Sleep(20 * time.Millisecond) {
 			fmt.Fprint(c, " ")
 			_ = http.NewResponseController(c.ResponseWriter).Flush()
@@ -144,7 +144,7 @@ var lostResponses = []func(*call){
 	},
 }
 
-// losing stores all events. It answers the event "lost-N" with lostAnswers[N], and passes its repeats to then.
+// losing stores all events. It responds to the event "lost-N" with lostResponses[N], and passes its retries to then.
 func losing(then func(*call)) func(*call) {
 	seen := make([]atomic.Bool, len(lostResponses))
 	return func(c *call) {
@@ -172,7 +172,7 @@ func retriesLostResponses(t *testing.T, language string) {
 	s.requireStored(ids...)
 }
 
-// Each lost answer follows a success, because HTTP libraries tend to repeat a request that fails on a used connection.
+// Each lost response follows a success, because HTTP libraries tend to retry a request that fails on a used connection.
 func staysUnknown(t *testing.T, language string) {
 	s := newScripted(t, 1, losing((*call).forbid))
 	d := open(t, language, command{Addresses: s.addresses, TimeoutMS: 300})
@@ -222,7 +222,7 @@ func honoursRetryAfter(t *testing.T, language string) {
 	require.GreaterOrEqual(t, calls[2].at.Sub(calls[1].at), 90*time.Millisecond, "the second pause is at least 100 ms")
 }
 
-// A channel with dedup.on_full: reject answers like this to more new ids than its dedup.max_keys.
+// A channel with dedup.on_full: reject responds like this to more new ids than its dedup.max_keys.
 func shrinks(t *testing.T, language string) {
 	d, s, g := gated(t, language, command{}, func(c *call) {
 		if len(c.ids) > 4 {

@@ -16,7 +16,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// scripted is a cluster that answers as a test says. It takes each id once.
+// scripted is a cluster that responds as a test says. It takes each id once.
 type scripted struct {
 	t         *testing.T
 	addresses []string
@@ -28,7 +28,7 @@ type scripted struct {
 	positions map[string]apitype.Position
 }
 
-// call is one request to a scripted cluster. Only its script may answer it.
+// call is one request to a scripted cluster. Only its script may respond to it.
 type call struct {
 	http.ResponseWriter
 	cluster      *scripted
@@ -94,7 +94,7 @@ func (s *scripted) nodes() (out []int) {
 	return out
 }
 
-// store commits the events, and does not answer.
+// store commits the events, and does not respond.
 func (c *call) store() (result apitype.SendResult) {
 	s := c.cluster
 	s.mu.Lock()
@@ -114,14 +114,14 @@ func (c *call) store() (result apitype.SendResult) {
 
 func (c *call) commit() { _ = json.NewEncoder(c).Encode(c.store()) }
 
-// commitAs names the answering node and the leader.
+// commitAs names the responding node and the leader.
 func (c *call) commitAs(node, leader int) {
 	c.Header().Set(apitype.HeaderNode, fmt.Sprint("n", node))
 	c.Header().Set(apitype.HeaderLeader, fmt.Sprint("n", leader))
 	c.commit()
 }
 
-// refuse answers as a node does.
+// reject responds as a node does.
 func (c *call) reject(p apitype.Problem) {
 	if p.Type = apitype.ProblemPrefix + p.Type; p.Committed == "" {
 		p.Committed = "no"
@@ -136,7 +136,7 @@ func (c *call) reject(p apitype.Problem) {
 
 func (c *call) forbid() { c.reject(apitype.Problem{Status: 403, Type: apitype.KindForbidden}) }
 
-// page answers as a proxy does.
+// page responds as a proxy does.
 func (c *call) page(status int) {
 	c.Header().Set("Content-Type", "text/html")
 	c.WriteHeader(status)

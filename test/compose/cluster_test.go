@@ -197,7 +197,7 @@ func (p *project) ledger() (ledger, error) {
 	return decode[struct{ Ledgers []ledger }](p, out).Ledgers[0], nil
 }
 
-// accepted returns the ledger's current count. It retries, because no node answers for the cluster during an election.
+// accepted returns the ledger's current count. It retries, because no node responds for the cluster during an election.
 func (p *project) accepted() int {
 	p.t.Helper()
 	var l ledger
@@ -213,7 +213,7 @@ func (p *project) check(s *sent, maybe int) {
 	p.t.Helper()
 	var first []int
 	eventually(p.t, patience, "all nodes show the same", func() error {
-		first = p.tail(nodes[0]) // again, since the event without an answer may still have been on its way
+		first = p.tail(nodes[0]) // again, since the event without a response may still have been on its way
 		for _, node := range nodes[1:] {
 			if got := p.tail(node); !slices.Equal(first, got) {
 				return fmt.Errorf("%s shows %d events, %s %d", nodes[0], len(first), node, len(got))

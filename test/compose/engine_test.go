@@ -19,7 +19,7 @@ import (
 
 const root = "../.."
 
-// engine is a container engine that answers, and the Compose that goes with it.
+// engine is a container engine that responds, and the Compose that goes with it.
 type engine struct {
 	env     []string // DOCKER_HOST of a private one
 	pid     int      // of a private one, 0 of one that runs already
@@ -67,7 +67,7 @@ func installedCompose() (found [][]string, err error) {
 	return found, nil
 }
 
-// answers asks the server, not only the client.
+// responds asks the server, not only the client.
 func (e *engine) responds() error {
 	return quiet(e.env, "docker", "version", "--format", "{{.Server.Version}}")
 }

@@ -16,7 +16,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// hostile has a script, markup, quotes and a character that turns the text around. An answer or a payload can also have
+// hostile has a script, markup, quotes and a character that turns the text around. A response or a payload can also have
 // control characters.
 const (
 	hostile      = `<script>window.hacked=1</script><img src=x onerror="window.hacked=1">'` + "\u202egnp.exe"
@@ -29,7 +29,7 @@ type shop struct {
 	*cluster
 	url  string
 	sent atomic.Int64
-	// While these are set, billing refuses refunds and unknown customers, ci answers 503, and shipping refuses all.
+	// While these are set, billing rejects refunds and unknown customers, ci returns 503, and shipping rejects all.
 	billingRejects, ciIsDown, shippingRejects atomic.Bool
 	lastKey                                   atomic.Value // that warehouse has got
 }

@@ -132,7 +132,7 @@ func until(stop <-chan struct{}, do func(i int)) {
 	}
 }
 
-// raw sends bytes on a new connection. It returns the first line of the answer, or "" if the node closes without one.
+// raw sends bytes on a new connection. It returns the first line of the response, or "" if the node closes without one.
 func (a *abuse) raw(t *testing.T, addr string, send ...[]byte) string {
 	t.Helper()
 	c, err := a.dial(addr)
@@ -259,7 +259,7 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 	<-stop
 }
 
-// Row 3: the node refuses an unauthenticated caller before it decodes a byte of the body.
+// Row 3: the node rejects an unauthenticated caller before it decodes a byte of the body.
 func (a *abuse) bombsUnknown(t *testing.T, stop <-chan struct{}) {
 	bomb := gzipOf(t, 64<<20)
 	rss := a.nodes[0].rss()
@@ -316,7 +316,7 @@ func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 		}
 	}
 	<-stop
-	// Honest clients still get new connections, and the health check answers.
+	// Honest clients still get new connections, and the health check responds.
 	status, response := p.ask("", "GET", "/healthz", "")
 	require.Equal(t, 200, status, response)
 	// A header that does not come is given up.
@@ -396,7 +396,7 @@ func (a *abuse) deepJSON(t *testing.T, stop <-chan struct{}) {
 	})
 }
 
-// Row 10: unauthenticated callers flood the routes with a concurrency limit. Authorized callers still get answers.
+// Row 10: unauthenticated callers flood the routes with a concurrency limit. Authorized callers still get responses.
 func (a *abuse) nobodyHolds(t *testing.T, stop <-chan struct{}) {
 	p := a.nodes[1]
 	paths := []string{

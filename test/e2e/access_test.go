@@ -86,7 +86,7 @@ func startGuarded(t *testing.T, opts options, roles map[string][]string) (*group
 	return g, k
 }
 
-// ask sends a request with a token ("" for none), and returns the status and the answer.
+// ask sends a request with a token ("" for none), and returns the status and the response.
 func (p *process) ask(token, method, path, body string) (int, string) {
 	p.g.t.Helper()
 	req, err := http.NewRequest(method, "http://"+p.http+path, strings.NewReader(body))
@@ -115,7 +115,7 @@ func matrix(t *testing.T) map[string][]string {
 	return out
 }
 
-// The test tries each route and role of the documented matrix through the leader and a follower. Every node refuses
+// The test tries each route and role of the documented matrix through the leader and a follower. Every node rejects
 // wrong and removed tokens. The audit trail names the actor, and no log contains a token.
 func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	t.Parallel()
@@ -133,7 +133,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	for route, may := range matrix(t) {
 		method, path, _ := strings.Cut(route, " ")
 		path = strings.NewReplacer("{channel}", "orders", "{source}", "s", "{partition}", "p", "{id...}", "none", "{id}", "none", "{emitter}", "none").Replace(path)
-		body := `{"bad` // every allowed act is refused for its body, later
+		body := `{"bad` // every allowed act is rejected for its body, later
 		if method == http.MethodGet || method == http.MethodDelete {
 			body = ""
 		}
@@ -157,7 +157,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 		}
 	}
 
-	// The executing node no longer knows the token. The request is refused through every node, and is not committed.
+	// The executing node no longer knows the token. The request is rejected through every node, and is not committed.
 	send := func(p *process) (int, string) {
 		return p.ask(k.tokens["producer"], "POST", "/v1/channels/orders/events", `{"n":1}`)
 	}
@@ -184,7 +184,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, ledger.Accepted, after.Accepted)
 
-	// The token is gone from every file. Every node refuses it, without a signal.
+	// The token is gone from every file. Every node rejects it, without a signal.
 	for _, p := range g.nodes {
 		k.write(p.id, "producer")
 	}

@@ -20,7 +20,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// gateway is a destination that answers by path and event id. The ids are numbers.
+// gateway is a destination that responds by path and event id. The ids are numbers.
 type gateway struct {
 	*httptest.Server
 	mu       sync.Mutex
@@ -38,7 +38,7 @@ func startGateway(t *testing.T, status func(path string, id int) int) *gateway {
 	return startSlowGateway(t, 0, gatewayRetryAfter, status)
 }
 
-// startSlowGateway decides when a request arrives, and answers after delay.
+// startSlowGateway decides when a request arrives, and responds after delay.
 func startSlowGateway(t *testing.T, delay, retryAfter time.Duration, status func(path string, id int) int) *gateway {
 	g := &gateway{requests: map[string][]gatewayRequest{}}
 	g.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +59,7 @@ func startSlowGateway(t *testing.T, delay, retryAfter time.Duration, status func
 	return g
 }
 
-// answered returns the requests that got this status, in the order of their arrival.
+// responded returns the requests that got this status, in the order of their arrival.
 func (g *gateway) responded(path string, status int) []gatewayRequest {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"penstock/client"
 )
 
-// Every documented route that changes state reads its whole body, or refuses it and names the position. The bad
-// bodies have a second object (as jq sends them), trailing garbage, an unknown key or a repeated key. A route that
-// takes no body refuses one.
+// Every documented route that changes state reads its whole body, or rejects it and names the position. The bad
+// bodies have a second object (as jq sends them), trailing garbage, an unknown key or a duplicate key. A route that
+// takes no body rejects one.
 func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})

@@ -81,10 +81,10 @@ func (p *process) cpu() time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond
 }
 
-// The size limit applies while the node decodes. It answers 413 as soon as the decoded bytes pass the limit. Memory and
+// The size limit applies while the node decodes. It returns 413 as soon as the decoded bytes pass the limit. Memory and
 // time stay bounded for 10 requests at once, with and without credentials. An unknown encoding gets 415, a wrong
 // checksum gets 400, and nothing is stored.
-func TestCompressionBombsAreRefusedWhileDecoding(t *testing.T) {
+func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)

@@ -50,7 +50,7 @@ func (p *process) loseDisks() {
 	require.NoError(p.g.t, errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.dlq)))
 }
 
-// collectBucket takes a snapshot, and waits until the holder has replaced log objects with it.
+// collectBucket takes a snapshot, and waits until the active node has replaced log objects with it.
 func (p *process) collectBucket() {
 	collections := func() int { return strings.Count(tailOf(p.logTo, 1<<30), "bucket collected") }
 	before := collections()
@@ -148,7 +148,7 @@ func loseAllDisks(t *testing.T, store *testbucket.Server) {
 	require.Equal(t, 409, status, response)
 }
 
-func TestBucketFencesAPausedHolderWhichReturnsAsStandby(t *testing.T) {
+func TestBucketFencesAPausedActiveNodeWhichReturnsAsStandby(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, onBucket(startVersity(t)))
@@ -306,7 +306,7 @@ func TestBucketHoldsABacklogAndShrinksAfterItsDelivery(t *testing.T) {
 	p.collectBucket()
 	require.Greater(t, p.metric("penstock_bucket_stored_bytes"), 20e6)
 
-	// Damage under the running holder costs a restart, and no event.
+	// Damage under the running active node costs a restart, and no event.
 	segments, _ := filepath.Glob(filepath.Join(p.dir, "wal", "wal-*"))
 	f, err := os.OpenFile(segments[1], os.O_WRONLY, 0)
 	require.NoError(t, err)
@@ -335,7 +335,7 @@ func TestBucketHoldsABacklogAndShrinksAfterItsDelivery(t *testing.T) {
 	require.EqualValues(t, 300+sent, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
 }
 
-func TestBucketStandbyShowsHolderAndMetricsOnlyToViewers(t *testing.T) {
+func TestBucketStandbyShowsActiveNodeAndMetricsOnlyToViewers(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, keys := startGuarded(t, onBucket(testbucket.InMemory(t)), oneOfEach)
@@ -384,7 +384,7 @@ func TestBucketPassesPluginsAndOffsetsToTheStandbyOverTLS(t *testing.T) {
 }
 
 // The test follows "If the head is lost" in docs/operate/bucket.md.
-func TestBucketWithoutItsHeadIsReplacedFromTheHoldersDirectory(t *testing.T) {
+func TestBucketWithoutItsHeadIsReplacedFromTheActiveNodesDirectory(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	server := testbucket.InMemory(t)

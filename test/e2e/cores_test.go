@@ -25,7 +25,7 @@ type crowd struct {
 	make       func(p *process) *http.Request
 	role       string
 	leaderOnly bool
-	pipelined  int // requests that each client writes ahead; 0: it waits for each answer
+	pipelined  int // requests that each client writes ahead; 0: it waits for each response
 }
 
 func (c crowd) run(ctx context.Context, targets []*process, token string) (responses map[int]int) {
@@ -115,7 +115,7 @@ func spaces(t *testing.T) []byte {
 
 // Hundreds of CPU-heavy requests at once neither end the leader's term nor delay small events. Every event of an honest
 // producer gets 200 within 2 s. The test logs the producer's latency with and without the crowd. Without a limit based
-// on cores, the leader was lost within seconds, and events were refused after 5 s or more.
+// on cores, the leader was lost within seconds, and events were rejected after 5 s or more.
 func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 	systems.Only(t)
 	bomb := spaces(t)

@@ -86,7 +86,7 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 // Zeros at the end of the log, empty side files, and a zeroed page in a key-value store. The node rebuilds derived
 // files within 10 s. If the file holds its identity or vote, it names the file and exits with code 10. It never panics
 // or shows empty events. With the file restored, its state equals that of its peers.
-func TestZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
+func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -118,7 +118,7 @@ func TestZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	for _, k := range []struct {
 		name   string
 		damage func(*testing.T, *process)
-		file   string // that is refused by its name; "" when the node comes back by itself
+		file   string // that is rejected by its name; "" when the node comes back by itself
 	}{
 		{"4 KiB of zeros at the end of the log", zeroTail(4 << 10), ""},
 		{"64 KiB of zeros at the end of the log", zeroTail(64 << 10), ""},
@@ -208,7 +208,7 @@ func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 // A follower, then the leader, loses its disk and starts under the same id. It exits with code 11 and names the
 // remedy. It never votes or panics, even when only two nodes are up. No event is lost, and the node returns under a new
 // id.
-func TestAWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
+func TestAWipedNodeUnderItsOldIdIsRejectedWithTheRemedy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})

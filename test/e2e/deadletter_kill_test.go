@@ -20,7 +20,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// flaky is a slow destination. It rejects a quarter of the events until it is mended, and fails another quarter twice.
+// flaky is a slow destination. It rejects a quarter of the events until it is fixed, and fails another quarter twice.
 type flaky struct {
 	fixed atomic.Bool
 	mu    sync.Mutex
@@ -56,7 +56,7 @@ func (m *flaky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // The owner is killed at random moments during deliveries, retries, dead-lettering and replays. The replays come from
 // the schedule and from two operators at once. Every event is delivered or in exactly one dead letter, and the ledger
-// balances. A repeat carries known ids, and a dead letter's id never changes.
+// balances. A duplicate carries known ids, and a dead letter's id never changes.
 func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

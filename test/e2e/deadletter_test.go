@@ -192,7 +192,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	})
 }
 
-// The owner dies while ten replays hang at the destination. Every id gets an answer, and the intent closes as
+// The owner dies while ten replays hang at the destination. Every id gets a response, and the intent closes as
 // unknown. A second replay delivers each once more under the same ids.
 func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	systems.Only(t)

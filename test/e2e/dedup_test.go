@@ -19,10 +19,10 @@ import (
 	"penstock/internal/spec"
 )
 
-// Under full load with unique ids and the default spec, no request is refused. The memory for ids
+// Under full load with unique ids and the default spec, no request is rejected. The memory for ids
 // stays within its bound on every node. The full form (PENSTOCK_FULL=1) takes ten minutes, and reaches the bound well
 // before its end. The short form sends several times as many ids as fit.
-func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
+func TestAFloodOfNewIDsIsNeverRejected(t *testing.T) {
 	total, bound, within := int64(150_000), spec.Size(2<<20), 5*time.Minute
 	full := os.Getenv("PENSTOCK_FULL") == "1"
 	if full {

@@ -290,7 +290,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 }
 
 // Ten destinations get 200 events a second. First all are healthy. Then one always fails, beside one slow destination
-// and later three. The latency of the healthy destinations and of the producer's answers must not rise. Only the bad
+// and later three. The latency of the healthy destinations and of the producer's responses must not rise. Only the bad
 // destinations have a backlog, and the failing one catches up when it recovers.
 func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	systems.Only(t)
@@ -308,8 +308,8 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	arrival, ack := phase("well", 0, 0)
 	waitDelivered(t, b.c, "well", time.Minute)
 	over("well")
-	// The claim allows twice the arrival latency, and a fifth more answer latency. The short form has only a hundred
-	// answers on a busy machine, so its p99 is mostly noise. The floor hides that noise, and is far lower in the full
+	// The claim allows twice the arrival latency, and a fifth more response latency. The short form has only a hundred
+	// responses on a busy machine, so its p99 is mostly noise. The floor hides that noise, and is far lower in the full
 	// form.
 	floor, responses := 500*time.Millisecond, 2.0
 	if os.Getenv("PENSTOCK_FULL") == "1" {
@@ -343,7 +343,7 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	check("worse", 3, 1)
 }
 
-// tenDestinations makes a channel with ten webhooks: the first ones answer after 14 s, the next ones 503.
+// tenDestinations makes a channel with ten webhooks: the first ones respond after 14 s, the next ones 503.
 func (b *buried) tenDestinations(channel string, slow, failing int) {
 	b.t.Helper()
 	var emitters []string
@@ -363,7 +363,7 @@ func (b *buried) tenDestinations(channel string, slow, failing int) {
 }
 
 // latencies sends 200 events a second. It returns the p99 of the arrivals at the healthy destinations, and of the
-// answers.
+// responses.
 func (b *buried) latencies(channel string, rounds, bad int) (arrival, ack time.Duration) {
 	b.t.Helper()
 	sentAt := map[string]time.Time{}

@@ -69,7 +69,7 @@ func waitOwners(g *group, what string, good func(owners []string) bool) {
 
 // Emitters move under load because a node joins, leadership is transferred, and a node is demoted, promoted, restarted
 // and removed. No process dies, so every event must reach each destination exactly once.
-func TestAPlannedMoveOfAnEmitterRepeatsNothing(t *testing.T) {
+func TestAPlannedMoveOfAnEmitterDuplicatesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	dest := &counted{taken: map[string]int{}}

@@ -53,10 +53,10 @@ func statusOf(r apitype.ActionResult) map[string]string {
 	return m
 }
 
-// All requests go through nodes that do not own the emitter. A request with 51 ids is refused, and the rejection is
-// audited. Unknown, repeated, resolved and foreign ids each get an answer. Two concurrent operators deliver once. A
+// All requests go through nodes that do not own the emitter. A request with 51 ids is rejected, and the rejection is
+// audited. Unknown, duplicate, resolved and foreign ids each get a response. Two concurrent operators deliver once. A
 // discard moves dead to discarded, --to sends to another emitter, and a paused emitter sends nothing.
-func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
+func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 24)
 	ctx := context.Background()
@@ -83,7 +83,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	require.EqualValues(t, 23, e.Dead)
 	require.Equal(t, "a test order", b.trail("dlq.discard")[0].Reason)
 
-	// Paused: nothing is sent, and the answer says why.
+	// Paused: nothing is sent, and the response says why.
 	require.NoError(t, b.c.PauseEmitter(ctx, "orders", "billing", true, "look first"))
 	res = b.replay(apitype.ActionRequest{IDs: b.ids[1:2]})
 	require.Equal(t, "forbidden", res.Results[0].Status)
@@ -186,7 +186,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	require.EqualValues(t, 24, e.Delivered+e.Dead+e.Discarded)
 }
 
-// P9: deleting a channel with dead letters is refused, and succeeds with --discard. Both attempts leave an intent with
+// P9: deleting a channel with dead letters is rejected, and succeeds with --discard. Both attempts leave an intent with
 // its outcome. Every node still shows them after the channel is gone.
 func TestDeletingAChannelIsAudited(t *testing.T) {
 	t.Parallel()

@@ -18,7 +18,7 @@ import (
 
 // Every changeable field changes repeatedly while producers write and the destination accepts. A second emitter is
 // added and removed meanwhile.
-func TestAChannelChangedUnderLoadLosesAndRepeatsNothing(t *testing.T) {
+func TestAChannelChangedUnderLoadLosesAndDuplicatesNothing(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{})
 	ctx := context.Background()
@@ -63,7 +63,7 @@ func TestAChannelChangedUnderLoadLosesAndRepeatsNothing(t *testing.T) {
 }
 
 // With retention.on_unresolved: dead_letter and the destination down, the oldest deliveries become dead letters. So
-// producers are not refused forever. A replay finally delivers all events.
+// producers are not rejected forever. A replay finally delivers all events.
 func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
@@ -105,7 +105,7 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 }
 
 // At max_bytes the node discards the oldest dead letters, and audits each discard. The gauge agrees
-// with du, and an operator can make room by removing a file.
+// with du, and an operator can free space by removing a file.
 func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest", "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}})
@@ -163,7 +163,7 @@ func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	last, err = b.c.Send(ctx, "orders", fmt.Appendf(nil, `[{"specversion":"1.0","id":"%d","source":"/e2e","type":"t","data":%q}]`, sent-1, pad), batchType, client.SendOptions{Detail: true})
 	require.NoError(t, err)
 	require.Equal(t, last.Events[0].Position, letters[len(letters)-1].Position)
-	// An operator removes the files, sealed or not. There is room at once, without a restart, and the dead letters stay
+	// An operator removes the files, sealed or not. There is space at once, without a restart, and the dead letters stay
 	// open.
 	files, err := filepath.Glob(filepath.Join(n.dlq, "*.jsonl"))
 	require.NoError(t, err)

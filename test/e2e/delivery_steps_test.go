@@ -114,7 +114,7 @@ func (s *stepped) settle() apitype.LedgerRow {
 
 // The owner dies before a send, after a send, after a dead letter's fsync, and after an outcome's commit. It also dies
 // during a rewrite, a rotation and a rebuild of its volume, and at three steps of a replay. Every event is delivered or
-// in exactly one dead letter, and the ledger balances. Repeats carry only known ids, and a dead letter keeps its id.
+// in exactly one dead letter, and the ledger balances. Duplicates carry only known ids, and a dead letter keeps its id.
 func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

@@ -236,7 +236,7 @@ func mounted(t *testing.T) *group {
 	return g
 }
 
-// If the owner's volume is full, the emitter moves. If all volumes are full, it is held. A read-only volume has the
+// If the owner's volume is full, the emitter moves. If all volumes are full, it is blocked. A read-only volume has the
 // same effect. Nothing is lost or deleted, and delivery resumes after the repair.
 func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	systems.Only(t)

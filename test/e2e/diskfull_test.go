@@ -56,10 +56,10 @@ func (p *process) freeUp() {
 	require.NoError(p.g.t, os.Remove(filepath.Join(p.dir, "filler")))
 }
 
-// The disks of all nodes are completely full. Events are refused with 507 before anything fails. Outcomes are
+// The disks of all nodes are completely full. Events are rejected with 507 before anything fails. Outcomes are
 // still committed, and killed nodes start again. With free space the cluster recovers without manual repair. No
 // acknowledged event is lost.
-func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
+func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 	systems.Only(t)
 	g := newGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "8MiB"})
 	for _, p := range g.nodes {
@@ -93,7 +93,7 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	for _, p := range g.nodes {
 		p.fill()
 	}
-	// Every node refuses with the reason, and reports it in readiness and metrics.
+	// Every node rejects events with the reason, and reports it in readiness and metrics.
 	for _, p := range g.nodes {
 		eventually(t, 20*time.Second, p.id+" returns 507", func() error {
 			status, response := p.post("/v1/channels/full/events", batchType, batch("full", 1_000_000, 1))
@@ -111,7 +111,7 @@ func TestAFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	}
 	l, err := c.Ledger(ctx, "full")
 	require.NoError(t, err)
-	if l.Accepted > uint64(pending) { // the event of the question, before the first refusal
+	if l.Accepted > uint64(pending) { // the event of the question, before the first rejection
 		acked["full-1000000"] = true
 		pending++
 	}

@@ -23,9 +23,9 @@ func scale(t *testing.T, full, short int) int {
 	return short
 }
 
-// One emitter's destination refuses connections. The other emitter keeps 90 % of its rate (ratio of medians of
+// One emitter's destination rejects connections. The other emitter keeps 90 % of its rate (ratio of medians of
 // interleaved runs). All events are delivered when the destination returns.
-func TestRefusingDestinationSlowsNoOther(t *testing.T) {
+func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
 	c := g.client()
@@ -97,7 +97,7 @@ func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 	require.NoError(t, err)
 	waitOwned(t, c, "silence")
 	for i := range 3 {
-		sent := time.Now() // before the request, because the linger may begin long before a slow answer arrives
+		sent := time.Now() // before the request, because the linger may begin long before a slow response arrives
 		_, err := c.Send(ctx, "silence", batch("s", i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)
 		eventually(t, 2*time.Second, "delivered within linger plus 1 s", func() error {

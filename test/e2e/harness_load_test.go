@@ -295,7 +295,7 @@ func atLeastAccepted(c *client.Client, channel string, n uint64) error {
 	return nil
 }
 
-// sendByID repeats a batch with the same ids until it is acknowledged, as a producer does during a leader change.
+// sendByID retries a batch with the same ids until it is acknowledged, as a producer does during a leader change.
 func sendByID(t *testing.T, c *client.Client, channel string, body []byte) {
 	t.Helper()
 	eventually(t, 20*time.Second, "an ack", func() error {

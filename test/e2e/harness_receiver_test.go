@@ -17,7 +17,7 @@ import (
 	"penstock/internal/testkit/launch"
 )
 
-// receiver is a webhook destination that records requests. The test chooses its answers.
+// receiver is a webhook destination that records requests. The test chooses its responses.
 type receiver struct {
 	t      *testing.T
 	addr   string
@@ -26,7 +26,7 @@ type receiver struct {
 		sync.Mutex
 		status int
 		got    []received
-		held   chan struct{} // while not nil, answers wait for its close
+		held   chan struct{} // while not nil, responses wait for its close
 	}
 }
 
@@ -45,7 +45,7 @@ func startReceiver(t *testing.T) *receiver {
 	return r
 }
 
-// listen makes the destination reachable; close makes it refuse connections.
+// listen makes the destination reachable; close makes it reject connections.
 func (r *receiver) listen() {
 	r.t.Helper()
 	l, err := net.Listen("tcp", r.addr)
@@ -81,7 +81,7 @@ func (r *receiver) respondWith(status int) {
 	r.mu.status = status
 }
 
-// hold makes the answers wait until release is called.
+// hold makes the responses wait until release is called.
 func (r *receiver) hold() (release func()) {
 	held := make(chan struct{})
 	r.mu.Lock()

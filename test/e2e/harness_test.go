@@ -247,7 +247,7 @@ func (p *process) client() *client.Client {
 }
 
 // clientAs returns a client for only this node, with that token. Clients are cached by address and token. Otherwise a
-// polling test would leave a connection open for each call, until the node refuses more.
+// polling test would leave a connection open for each call, until the node rejects more.
 func (p *process) clientAs(token string) *client.Client {
 	p.g.t.Helper()
 	p.mu.Lock()
@@ -290,7 +290,7 @@ func (g *group) addresses() []string {
 	return out
 }
 
-// leader is the process that leads, as a majority of the nodes that answer see it.
+// leader is the process that leads, as a majority of the nodes that respond see it.
 func (g *group) leader() *process {
 	g.t.Helper()
 	var found *process
@@ -377,7 +377,7 @@ func tailOfString(s string) string {
 // freePortBase returns a value for "dev --port-base". The three nodes take four ports each, ten apart.
 func freePortBase(t *testing.T) string { return fmt.Sprint(launch.Ports(t, 24)) }
 
-// post sends a raw request to the node, and returns status and body. It fails the test if no answer comes.
+// post sends a raw request to the node, and returns status and body. It fails the test if no response comes.
 func (p *process) post(path, contentType string, body []byte) (status int, response string) {
 	p.g.t.Helper()
 	return p.do(http.MethodPost, path, contentType, body)
@@ -396,7 +396,7 @@ func (p *process) do(method, path, contentType string, body []byte) (status int,
 	return roundTrip(p.g.t, req)
 }
 
-// roundTrip sends a request on a new connection and returns the answer.
+// roundTrip sends a request on a new connection and returns the response.
 func roundTrip(t *testing.T, req *http.Request) (status int, response string) {
 	t.Helper()
 	resp, err := (&http.Client{Timeout: 30 * time.Second}).Do(req)

@@ -14,7 +14,7 @@ import (
 )
 
 // Nodes that join a restored one get only the events that are still needed.
-func TestEveryNodeAnswersWithTheWholeHistoryOrSaysWhatIsMissing(t *testing.T) {
+func TestEveryNodeRespondsWithTheWholeHistoryOrSaysWhatIsMissing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	old := startGroup(t, options{nodes: 1, single: true})

@@ -26,7 +26,7 @@ func (g *group) follow(finding string) []string {
 }
 
 // The user knows only "penstock status", and types what it prints.
-func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
+func TestTheFirstCommandNamesTheCauseAndItsAdviceFixesIt(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	var fixed atomic.Bool
@@ -38,7 +38,7 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
 	t.Cleanup(billing.Close)
 	crm := startReceiver(t)
 	crm.close()
-	const rarely = `"retry":{"backoff":{"min":"1h","max":"1h"}},"dead_letter":{"max_retries":0}` // so that nothing mends itself
+	const rarely = `"retry":{"backoff":{"min":"1h","max":"1h"}},"dead_letter":{"max_retries":0}` // so that nothing fixes itself
 	for name, declared := range map[string]string{
 		"leads":  string(channelSpec("leads", "", webhookEmitter("crm", crm.url(), ""))),
 		"orders": string(channelSpec("orders", "", webhookEmitter("billing", billing.URL, rarely))),
@@ -80,7 +80,7 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceMendsIt(t *testing.T) {
 	})
 }
 
-func TestTheDemoFailsAndItsPrintedCommandsMendIt(t *testing.T) {
+func TestTheDemoFailsAndItsPrintedCommandsFixIt(t *testing.T) {
 	t.Parallel()
 	port, log := freePortBase(t), filepath.Join(t.TempDir(), "log")
 	hints, err := os.Create(log)

@@ -30,7 +30,7 @@ type batchRecorder struct {
 	window              string
 	batchOf             map[string]string
 	duplicates, changed int
-	// From stallAt events on, it records requests but does not answer them, so the next owner must repeat them.
+	// From stallAt events on, it records requests but does not respond to them, so the next owner must redeliver them.
 	stallAt int
 }
 
@@ -66,8 +66,8 @@ func (d *batchRecorder) locked(do func()) {
 	do()
 }
 
-// finishedEvents sends n events, a multiple of 1000, to a destination that answers with status. The destination then
-// forgets them and answers 200.
+// finishedEvents sends n events, a multiple of 1000, to a destination that responds with status. The destination then
+// forgets them and returns 200.
 func finishedEvents(g *group, n, status int) *batchRecorder {
 	t, c := g.t, g.client()
 	dest := &batchRecorder{status: status, batchOf: map[string]string{}}
@@ -253,7 +253,7 @@ func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
 	require.NotContains(t, out, id)
 }
 
-// awaitOutput repeats a command until its output matches, and returns the submatches.
+// awaitOutput reruns a command until its output matches, and returns the submatches.
 func (g *group) awaitOutput(pattern string, args ...string) (match []string) {
 	eventually(g.t, time.Minute, pattern, func() error {
 		out, _ := g.run(0, "", args...)

@@ -18,7 +18,7 @@ import (
 )
 
 // The test forces leader changes by transfer, pause and kill. It retries every non-2xx with the same ids. Each id is
-// stored once, and every definite answer proves true.
+// stored once, and every definite response proves true.
 func TestRetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -96,7 +96,7 @@ func TestAnyTwoElectTheNewestLog(t *testing.T) {
 }
 
 // Idle keep-alive clients, a slow upload and a hanging webhook do not keep the process alive. Readiness turns false
-// first, and the upload gets a definite answer. A second signal speeds up the shutdown.
+// first, and the upload gets a definite response. A second signal speeds up the shutdown.
 func TestShutdownEndsInTime(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

@@ -24,7 +24,7 @@ import (
 
 // A body over the limit gets 413 at once, and one just under it is stored whole. Memory stays bounded, no election
 // happens, and a light producer keeps working.
-func TestHugeBodiesAreRefusedEarly(t *testing.T) {
+func TestHugeBodiesAreRejectedEarly(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
 	c := g.client()
@@ -75,7 +75,7 @@ func TestHugeBodiesAreRefusedEarly(t *testing.T) {
 	require.Less(t, light.p99(), 3*baseline+200*time.Millisecond)
 }
 
-// postHuge sends a body over the limit and gives the time from crossing the limit to the answer.
+// postHuge sends a body over the limit and gives the time from crossing the limit to the response.
 func postHuge(t *testing.T, p *process, form string, size int64) (time.Duration, int) {
 	t.Helper()
 	const limit = 4 << 20

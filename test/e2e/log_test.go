@@ -22,7 +22,7 @@ import (
 
 // A node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes
 // snapshots under load. Each start is ready in time, and no acknowledged event is lost. Equal state hashes show that no
-// node applied an entry twice. Only deliveries in flight at a kill may repeat. Finally the test deletes a node's oldest
+// node applied an entry twice. Only deliveries in flight at a kill may arrive twice. Finally the test deletes a node's oldest
 // segment, and the node fetches it from its peers.
 func TestNodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	systems.Only(t)
@@ -218,7 +218,7 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	waitDelivered(t, g.client(), "burst", 120*time.Second)
 }
 
-// steadyLoad sends requests of 20 events at a fixed rate, without waiting for earlier answers.
+// steadyLoad sends requests of 20 events at a fixed rate, without waiting for earlier responses.
 type steadyLoad struct {
 	t       *testing.T
 	to      *process
@@ -227,7 +227,7 @@ type steadyLoad struct {
 }
 
 // run returns each request's latency, from its due time to its acceptance. Like any producer, it retries a request
-// without a definite answer. That is needed because other tests share the disk, and may cost the leader its lease.
+// without a definite response. That is needed because other tests share the disk, and may cost the leader its lease.
 func (l *steadyLoad) run(rate int, d time.Duration) (times []time.Duration) {
 	l.t.Helper()
 	hc := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}

@@ -77,7 +77,7 @@ func scaled(d time.Duration) time.Duration {
 }
 
 // Two of three disks are lost. recover first prints its plan, then applies it. The node leads alone with all its data,
-// and two new nodes join. An old node's disk turns up again, and is refused.
+// and two new nodes join. An old node's disk turns up again, and is rejected.
 func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -143,7 +143,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	require.Contains(t, tailOf(found.logTo, 3000), "was recovered as")
 }
 
-// A second live node with a taken id is refused, and exits with a clear error. The first keeps running. A killed or
+// A second live node with a taken id is rejected, and exits with a clear error. The first keeps running. A killed or
 // stopped node that returns at a new address is accepted at once.
 func TestTwoNodesCannotShareOneID(t *testing.T) {
 	systems.Only(t)
@@ -172,7 +172,7 @@ func TestTwoNodesCannotShareOneID(t *testing.T) {
 }
 
 // Running nodes switch keys through their key file and SIGHUP. A node with the new key joins. A node with the old key
-// is refused with the reason.
+// is rejected with the reason.
 func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -105,7 +105,7 @@ func clusterOf(t *testing.T, p *process) apitype.Cluster {
 	return s
 }
 
-// The removal is requested on the leader itself and on a follower. The removed node refuses requests and delivers
+// The removal is requested on the leader itself and on a follower. The removed node rejects requests and delivers
 // nothing more. Later it returns as a member.
 func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 	systems.Only(t)
@@ -155,7 +155,7 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 }
 
 // The restored node has never seen n4 as a member, so only the replicated state tells it.
-func TestARestoredClusterRefusesARemovedNodeUntilItJoins(t *testing.T) {
+func TestARestoredClusterRejectsARemovedNodeUntilItJoins(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	old := startGroup(t, options{nodes: 4})

@@ -64,7 +64,7 @@ func (o offsetsTable) await(position int) {
 	})
 }
 
-// sendAt commits 100 events with an offset, and repeats the request until it is acknowledged.
+// sendAt commits 100 events with an offset, and retries the request until it is acknowledged.
 func (p *process) sendAt(position int) {
 	eventually(p.g.t, time.Minute, "a commit", func() error {
 		_, err := p.client().Send(p.g.t.Context(), "orders", batch("w", 100*position, 100), batchType,
@@ -226,7 +226,7 @@ func TestOffsetsTableIsNotSetBackByALeaderThatWakesUp(t *testing.T) {
 	require.False(t, slices.ContainsFunc(g.nodes, func(p *process) bool { return strings.Contains(tailOf(p.logTo, 1<<20), "stopped publishing") }))
 }
 
-func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextHolder(t *testing.T) {
+func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextActiveNode(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	table, bucket := startTable(t, "orders"), testbucket.InMemory(t)

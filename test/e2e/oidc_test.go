@@ -69,7 +69,7 @@ func (p *process) expect(want int, token, method, path, body string) (response s
 	return response
 }
 
-// statusLineFor reads while it writes, because the node answers an oversized header before the header ends.
+// statusLineFor reads while it writes, because the node responds to an oversized header before the header ends.
 func (p *process) statusLineFor(token string) string {
 	conn, err := net.Dial("tcp", p.http)
 	require.NoError(p.g.t, err)

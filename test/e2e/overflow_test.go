@@ -75,7 +75,7 @@ func (o *longOutage) end() apitype.LedgerRow {
 	return row
 }
 
-func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
+func TestAnOutageBeyondTheBoundsAlertsThenRejectsEventsAndLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	o := startLongOutage(t, "")
@@ -93,7 +93,7 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	require.Zero(t, o.end().Discarded)
 }
 
-func TestAFullDeadLetterVolumeRefusesEventsAndLosesNothing(t *testing.T) {
+func TestAFullDeadLetterVolumeRejectsEventsAndLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	o := startLongOutage(t, `"retention":{"max_unresolved":"4MiB"}`, "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB")

@@ -20,8 +20,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// No scanner's line limit applies to the body, the log, the answer or the dead-letter volume.
-func TestLongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
+// No scanner's line limit applies to the body, the log, the response or the dead-letter volume.
+func TestLongLinesAreTakenWholeOrRejectedWhole(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -129,7 +129,7 @@ func deadLetterFiles(t *testing.T, g *group) string {
 }
 
 // The node never drops the rest of a body silently, and neighbouring events are unaffected.
-func TestBadUTF8IsRefusedWithItsPosition(t *testing.T) {
+func TestBadUTF8IsRejectedWithItsPosition(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	hook := startReceiver(t)
@@ -174,7 +174,7 @@ func TestBadUTF8IsRefusedWithItsPosition(t *testing.T) {
 }
 
 // The first wins, the later ones are duplicates (a conflict where the content differs), and nothing halts.
-func TestRepeatedIDsInOneBatch(t *testing.T) {
+func TestDuplicateIDsInOneBatch(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -225,9 +225,9 @@ func TestRepeatedIDsInOneBatch(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Ingest, dedup and delivery follow one rule. Repeated keys in the data are kept unchanged. A repeated event attribute
-// or a byte order mark is refused with its position.
-func TestRepeatedKeysAndByteOrderMark(t *testing.T) {
+// Ingest, dedup and delivery follow one rule. Duplicate keys in the data are kept unchanged. A duplicate event attribute
+// or a byte order mark is rejected with its position.
+func TestDuplicateKeysAndByteOrderMark(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	hook := startReceiver(t)

@@ -43,7 +43,7 @@ func (g *group) awaitQuiet() map[string]float64 {
 }
 
 // Polls of an idle cluster, requests for missing things and changes without effect write nothing to any log.
-// Without a majority they are refused as quickly as a write, and the answer to a read names the remedy.
+// Without a majority they are rejected as quickly as a write, and the response to a read names the remedy.
 func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	systems.Only(t)
 	b := bury(t, 1)

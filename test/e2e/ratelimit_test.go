@@ -16,7 +16,7 @@ import (
 const tenants = 20 // each has one order key
 
 // deliverBacklog starts a cluster, and sends all events to one emitter for each path. The gateway takes delay to
-// answer, and refuses with Retry-After: 5.
+// respond, and rejects with Retry-After: 5.
 func deliverBacklog(t *testing.T, events int, delay time.Duration, admits map[string]func(id int) bool) *gateway {
 	web := startSlowGateway(t, delay, 5*time.Second, func(path string, id int) int {
 		if admits[path](id) {
@@ -45,7 +45,7 @@ func deliverBacklog(t *testing.T, events int, delay time.Duration, admits map[st
 }
 
 // awaitAccepted waits until path has accepted n events in the order of their keys. It returns the time from the
-// first to the last, and the refused requests.
+// first to the last, and the rejected requests.
 func (g *gateway) awaitAccepted(t *testing.T, path string, n int) (took time.Duration, rejected []gatewayRequest) {
 	t.Helper()
 	for got, gotAt := 0, time.Now(); got < n; {
@@ -84,7 +84,7 @@ func TestRateLimitOfOneTenantDoesNotSlowTheOthers(t *testing.T) {
 }
 
 // With PENSTOCK_FULL=1 this takes almost six minutes. The figures include the search for the limit.
-func TestRateLimitOfADestinationIsUsedWithFewRefusals(t *testing.T) {
+func TestRateLimitOfADestinationIsUsedWithFewRejections(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	const limit = 50

@@ -24,7 +24,7 @@ import (
 // active segments of a follower and the leader, a snapshot, the checkpoint and the stable store. A damaged stable store
 // ends the node with exit code 10. The node repairs all other damage itself. No acknowledged event is lost, and all
 // logs are intact at the end.
-func TestFlippedBitsAreRepairedOrRefused(t *testing.T) {
+func TestFlippedBitsAreRepairedOrRejected(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16})
@@ -99,7 +99,7 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 
 // No other copy exists. The node reports that with exit code 3 and truncates nothing. It starts once the bit is
 // restored.
-func TestDamagedClusterOfOneIsRefused(t *testing.T) {
+func TestDamagedClusterOfOneIsRejected(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c := g.client()

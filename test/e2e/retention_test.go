@@ -213,7 +213,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	})
 }
 
-// At wal.max_bytes the node first drops the events that only retention.keep holds, and refuses nothing. Then it refuses
+// At wal.max_bytes the node first drops the events that only retention.keep holds, and rejects nothing. Then it rejects
 // the channel with the backlog. After the pending events are delivered the log shrinks, even though no new event triggers a
 // snapshot.
 func TestTheLogKeepsToItsBound(t *testing.T) {

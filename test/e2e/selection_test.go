@@ -32,7 +32,7 @@ func lettersOf(t *testing.T, c *client.Client, emitter string, n uint64) []apity
 	return letters
 }
 
-// replayed repeats a replay while its emitter starts, and returns the statuses.
+// replayed retries a replay while its emitter starts, and returns the statuses.
 func replayed(t *testing.T, c *client.Client, r apitype.ActionRequest) (result apitype.ActionResult) {
 	t.Helper()
 	eventually(t, 30*time.Second, "the emitter takes a replay", func() (err error) {

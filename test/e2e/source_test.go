@@ -91,7 +91,7 @@ func TestSourceStartsAtGivenOffsetsKeepsPoisonAndCleansUp(t *testing.T) {
 	require.NoDirExists(t, c.upstream)
 }
 
-func TestSourceLosesAndRepeatsNothingWhenPluginOwnerAndLeaderAreKilled(t *testing.T) {
+func TestSourceLosesAndDuplicatesNothingWhenPluginOwnerAndLeaderAreKilled(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	c := startCounting(t, options{})

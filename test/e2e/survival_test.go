@@ -91,7 +91,7 @@ func TestAllKilledAtOnce(t *testing.T) {
 	require.Len(t, deliveredFiles(t, g, "out"), len(stored))
 }
 
-// No request gets a 2xx, and each has its answer within its deadline.
+// No request gets a 2xx, and each has its response within its deadline.
 func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -113,7 +113,7 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 }
 
 // Two of three disks wiped and all restarted must never form a fresh cluster.
-func TestWipedMajorityIsRefused(t *testing.T) {
+func TestWipedMajorityIsRejected(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -143,7 +143,7 @@ func TestWipedMajorityIsRefused(t *testing.T) {
 	require.Empty(t, after.Leader)
 }
 
-// A source killed in the middle of a file resumes at its committed offset, without a gap or a repeat.
+// A source killed in the middle of a file resumes at its committed offset, without a gap or a duplicate.
 func TestKilledSourceResumes(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -232,7 +232,7 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 		}
 	}
 	release()
-	time.Sleep(100 * time.Millisecond) // the answers arrive; the owner's lease still runs
+	time.Sleep(100 * time.Millisecond) // the responses arrive; the owner's lease still runs
 	require.Equal(t, 14, owner.term(8*time.Second), "%s", tailOf(owner.logTo, 3000))
 	require.NoFileExists(t, owner.dir+"/clean-stop")
 	for _, p := range g.nodes {

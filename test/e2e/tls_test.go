@@ -73,7 +73,7 @@ type tlsLoad struct {
 	halt    func()
 }
 
-// startTLSLoad fails the test at the first error, unless mayRepeat allows the request to be sent again.
+// startTLSLoad fails the test at the first error, unless mayDuplicate allows the request to be sent again.
 func startTLSLoad(g *group, mayDuplicate func(error) bool) *tlsLoad {
 	_, err := g.client().PutChannel(g.t.Context(), "orders",
 		[]byte(`{"name":"orders","semantics":"at-least-once","order":"none"}`), client.PutOptions{})

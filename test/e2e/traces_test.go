@@ -66,7 +66,7 @@ func (c *spanNames) await(t *testing.T, trace string, want ...string) {
 	})
 }
 
-func TestEachWayInMakesSpansButAStrangerMakesNone(t *testing.T) {
+func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	t.Parallel()
 	const secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 	collector := &spanNames{names: map[string][]string{}}

@@ -36,7 +36,7 @@ func TestChartPassesLintAndMatchesTheAPITypes(t *testing.T) {
 	}
 }
 
-func TestChartRefusesUnsafeValues(t *testing.T) {
+func TestChartRejectsUnsafeValues(t *testing.T) {
 	systems.Only(t)
 	for value, want := range map[string]string{
 		"storage.deadLetters.existingClaim=shared":       "all replicas would share that claim",

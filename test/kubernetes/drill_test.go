@@ -68,7 +68,7 @@ func TestDrillFailsIfAVolumeDisappearsWithItsPod(t *testing.T) {
 	require.Equal(t, "not run", report.Steps[3].Detail)
 }
 
-// tunneled is a platform whose ways to the nodes break when the installation's test runs. Abandon mends one, if mends is set.
+// tunneled is a platform whose ways to the nodes break when the installation's test runs. Abandon fixes one, if fixes is set.
 type tunneled struct {
 	*processes
 	silent net.Listener // takes connections, and passes nothing

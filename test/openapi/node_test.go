@@ -49,7 +49,7 @@ func (gap) Open(context.Context, *plugin.OpenSourceRequest) (plugin.Source, erro
 	return nil, plugin.Gap(errors.New("records are deleted"))
 }
 
-// node is a real node with a token. Its destination refuses each event once.
+// node is a real node with a token. Its destination rejects each event once.
 type node struct {
 	t           *testing.T
 	dir, url    string
@@ -101,7 +101,7 @@ func (n *node) eventually(try func() error) {
 	require.EventuallyWithT(n.t, func(c *assert.CollectT) { assert.NoError(c, try()) }, patience, 20*time.Millisecond)
 }
 
-// call requires a success, and returns the answer's body.
+// call requires a success, and returns the response's body.
 func (n *node) call(method, path, body string, header ...string) string {
 	n.t.Helper()
 	r, err := http.NewRequestWithContext(n.t.Context(), method, n.url+path, strings.NewReader(body))

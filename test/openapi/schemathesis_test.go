@@ -26,7 +26,7 @@ import (
 // needSecondNode are the operations that cannot succeed in a cluster of one.
 var needSecondNode = []string{"addMember", "removeMember", "demoteMember", "replaceMember", "transferLeadership"}
 
-func TestSchemathesisFindsNo500AndNoAnswerOutsideTheDocument(t *testing.T) {
+func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	if !isolated(t) {

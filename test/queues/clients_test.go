@@ -49,7 +49,7 @@ func TestTheGoSDKSendsReceivesAndDeletesAtThreeNodes(t *testing.T) {
 // servers is where "make queue-deps" and "make all-deps" install the clients.
 const servers = "../../bin/servers/"
 
-// Each program gets the name of its queue, checks its own answers, and acknowledges at least one message.
+// Each program gets the name of its queue, checks its own responses, and acknowledges at least one message.
 func TestClientsOfSQSWork(t *testing.T) {
 	systems.Only(t)
 	c, node := startCluster(t), 0

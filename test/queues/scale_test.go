@@ -41,7 +41,7 @@ func noise(bytes int) string {
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// patiently repeats a request at the next node, as an SDK behind a load balancer does.
+// patiently retries a request at the next node, as an SDK behind a load balancer does.
 func (c *cluster) patiently(node int, try func(sqsclient.Client) error) (err error) {
 	for id, end := rand.Text(), time.Now().Add(time.Minute); time.Now().Before(end); node++ {
 		client := c.at(node)
@@ -188,7 +188,7 @@ func (c *cluster) largestLog() (most int64) {
 	return most
 }
 
-func TestARollingRestartUnderLoadRepeatsNoMessage(t *testing.T) {
+func TestARollingRestartUnderLoadDuplicatesNoMessage(t *testing.T) {
 	systems.Only(t)
 	c, ctx := startCluster(t), t.Context()
 	c.call("CreateQueue", nil)

@@ -17,7 +17,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-func TestAStoreThatIgnoresAConditionIsRefused(t *testing.T) {
+func TestAStoreThatIgnoresAConditionIsRejected(t *testing.T) {
 	for _, header := range []string{"If-None-Match", "If-Match"} {
 		simulate(t, func(t *testing.T, o *objects) {
 			o.ignoresAbsent, o.ignoresVersion = header == "If-None-Match", header == "If-Match"
@@ -45,7 +45,7 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 	})
 }
 
-func TestOnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
+func TestOnlyAFollowerThatWatchedTheActiveNodeKnowsItsTime(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		active, standby := newActiveNode(t, o), newProcess(t, o)
 		standby.fsync = time.Second
@@ -66,9 +66,9 @@ func TestOnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 	})
 }
 
-// A heartbeat that has waited out an outage has an old time. The next one must correct it, although the holder has
+// A heartbeat that has waited out an outage has an old time. The next one must correct it, although the active node has
 // lost its lease by then, and with it Config.Now.
-func TestAHolderWithoutALeaseStillPassesItsTimeOn(t *testing.T) {
+func TestAnActiveNodeWithoutALeaseStillPassesItsTimeOn(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		active := newActiveNode(t, o)
 		time.Sleep(2 * beatEvery)
@@ -84,7 +84,7 @@ func TestAHolderWithoutALeaseStillPassesItsTimeOn(t *testing.T) {
 }
 
 func TestASlowDiskAddsLittleToATakeOver(t *testing.T) {
-	for _, written := range []int{41, 50, 59} { // the holder dies early, midway or late between two beats
+	for _, written := range []int{41, 50, 59} { // the active node dies early, midway or late between two beats
 		simulate(t, func(t *testing.T, o *objects) {
 			a, b := newActiveNode(t, o), newProcess(t, o)
 			b.fsync = 90 * time.Millisecond
@@ -249,7 +249,7 @@ func TestADamagedOrMissingObjectIsNeverTakenForTheEnd(t *testing.T) {
 	}
 }
 
-func TestABucketThatWasRolledBackIsRefusedByANodeThatKnowsMore(t *testing.T) {
+func TestABucketThatWasRolledBackIsRejectedByANodeThatKnowsMore(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a := newActiveNode(t, o)
 		old := &objects{data: maps.Clone(o.data)}

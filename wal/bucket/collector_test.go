@@ -58,7 +58,7 @@ func TestAFollowerRestoresOnlyIfItIsBehindTheBase(t *testing.T) {
 	})
 }
 
-func TestAFencedHolderDeletesNothing(t *testing.T) {
+func TestAFencedActiveNodeDeletesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a := newActiveNode(t, o)
 		a.write(3)
@@ -71,7 +71,7 @@ func TestAFencedHolderDeletesNothing(t *testing.T) {
 	})
 }
 
-func TestALateSweepSparesTheObjectsOfSuccessorsAndStrangers(t *testing.T) {
+func TestALateSweepSparesTheObjectsOfSuccessorsAndOfOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		o.data["log/1"], o.data["pack/notes.txt"] = make([]byte, 100), make([]byte, 100)
 		a := newActiveNode(t, o)

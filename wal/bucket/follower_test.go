@@ -15,7 +15,7 @@ import (
 
 var errDisk = errors.New("the disk failed")
 
-func TestAClaimFencesAWholeWindowAfterTheLastObjectOfTheFormerHolder(t *testing.T) {
+func TestAClaimFencesAWholeWindowAfterTheLastObjectOfTheFormerActiveNode(t *testing.T) {
 	for late := 1; late <= 2*window; late++ { // so many objects land just before the claim's fence of the same number
 		simulate(t, func(t *testing.T, o *objects) {
 			a, b := newActiveNode(t, o), newProcess(t, o)
@@ -36,7 +36,7 @@ func TestAClaimFencesAWholeWindowAfterTheLastObjectOfTheFormerHolder(t *testing.
 	}
 }
 
-func TestAFollowerRefusesALogThatContradictsItself(t *testing.T) {
+func TestAFollowerRejectsALogThatContradictsItself(t *testing.T) {
 	last := logKey(window + 3)
 	change := func(f func(*segment)) func(*objects, *Head, *process) {
 		return func(o *objects, _ *Head, _ *process) {
@@ -154,7 +154,7 @@ func TestAnInterruptedFollowerDoesNotTakeThatForTheEndOfTheLog(t *testing.T) {
 	}
 }
 
-func TestAStandbyNamesTheHolderAndWaitsOutItsTenure(t *testing.T) {
+func TestAStandbyNamesTheActiveNodeAndWaitsOutItsBucketLease(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a, b := newProcess(t, o), newProcess(t, o)
 		active, err := a.follower.TakeOver(t.Context(), Config{ActiveNode: ActiveNode{Node: "a"}, Now: activeNodeNow})
@@ -184,7 +184,7 @@ func TestAClaimThatCannotWriteItsFencesGetsNoWriter(t *testing.T) {
 	})
 }
 
-func TestAHolderConfirmsNothingUnderAnyOtherHead(t *testing.T) {
+func TestAnActiveNodeConfirmsNothingUnderAnyOtherHead(t *testing.T) {
 	for name, change := range map[string]func(*Head){
 		"a later epoch":    func(h *Head) { h.Epoch++ },
 		"an earlier epoch": func(h *Head) { h.Epoch-- },
@@ -204,8 +204,8 @@ func TestAHolderConfirmsNothingUnderAnyOtherHead(t *testing.T) {
 	}
 }
 
-// A standby may see a head as soon as it is sent, however late the answer comes.
-func TestAHolderCountsItsTenureFromBeforeItSentTheHead(t *testing.T) {
+// A standby may see a head as soon as it is sent, however late the response comes.
+func TestAnActiveNodeCountsItsBucketLeaseFromBeforeItSentTheHead(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		const slow = firstTimeout / 2
 		a := newProcess(t, o)

@@ -21,7 +21,7 @@ const testFlush = 100 * time.Millisecond
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// holderNow is the time of every holder. It is far from the wall clock.
+// activeNodeNow is the time of every active node. It is far from the wall clock.
 func activeNodeNow() time.Time { return time.Now().Add(-2 * time.Hour) }
 
 // simulate runs a test in simulated time, with an empty store.

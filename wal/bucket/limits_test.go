@@ -184,7 +184,7 @@ func TestAnObjectBehindAFullWindowIsSentWithoutAFurtherAppend(t *testing.T) {
 	})
 }
 
-func TestEachHeadHasTheHoldersTimeAsItIsThenOrNone(t *testing.T) {
+func TestEachHeadHasTheActiveNodesTimeAsItIsThenOrNone(t *testing.T) {
 	for _, now := range []time.Time{{}, time.Unix(1e9, 0).UTC()} {
 		simulate(t, func(t *testing.T, o *objects) {
 			began := time.Now()

@@ -13,7 +13,7 @@ import (
 )
 
 // The model runs the rules of the package comment in every interleaving of up to three processes. Any process may
-// claim at any time or stop for ever. A PUT may land at any time, and its answer may be lost.
+// claim at any time or stop for ever. A PUT may land at any time, and its response may be lost.
 
 // model sets the bounds of a search, and the rule to leave out.
 type model struct {
@@ -136,7 +136,7 @@ func (m model) successors(w world, visit func(world)) {
 	for k, put := range w.network {
 		if put.epoch != 0 {
 			visit(w.land(k, created))
-			visit(w.land(k, exists)) // the answer is lost, and the retry finds the object
+			visit(w.land(k, exists)) // the response is lost, and the retry finds the object
 		}
 	}
 	for i, a := range w.actors[:m.processes] {
@@ -175,7 +175,7 @@ func (w *world) send(a *actor, value uint8) {
 	w.network[slices.Index(w.network[:], modelPut{})] = put
 }
 
-// found returns the object at the number of an answered PUT, as its sender sees it.
+// found returns the object at the number of an acknowledged PUT, as its sender sees it.
 func (w *world) found(put modelPut) modelObject {
 	if put.response == created {
 		return put.modelObject
@@ -268,7 +268,7 @@ func (w world) acknowledge(i, k int) world {
 		a.low++
 	}
 	a.puts[k], a.log = modelPut{}, a.log.with(put.value)
-	if !a.log.prefixOf(w.relied) { // a late answer may acknowledge a value that a successor has already read
+	if !a.log.prefixOf(w.relied) { // a late response may acknowledge a value that a successor has already read
 		w.rely(a.log)
 	}
 	return w

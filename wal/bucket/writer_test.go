@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestALostAnswerOrAConflictDoesNotFenceTheWriter(t *testing.T) {
+func TestALostResponseOrAConflictDoesNotFenceTheWriter(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a := newActiveNode(t, o)
 		for _, f := range []fault{{responseLost: true}, {rejection: err409}, {rejection: ErrRejected}, {delay: 30 * time.Second}} {
@@ -118,7 +118,7 @@ func TestAWriterTakesOnlyTheNextEntryAndNoneAfterItsEnd(t *testing.T) {
 	}
 }
 
-func TestAnIdleHolderLearnsOfATakeOverFromItsNextBeat(t *testing.T) {
+func TestAnIdleActiveNodeLearnsOfATakeOverFromItsNextBeat(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a := newActiveNode(t, o)
 		a.store.set(away)

@@ -16,7 +16,7 @@ import (
 )
 
 func TestAFailureHoldsBackTheRestOfAnOrderedBatch(t *testing.T) {
-	for _, failure := range []error{errors.New("busy"), nil} { // nil is an answer that leaves the message out
+	for _, failure := range []error{errors.New("busy"), nil} { // nil is a response that leaves the message out
 		batch, sent := suite.Batch(1, "1", "2", "3"), 0
 		batch.Ordered = true
 		results := Sender{MaxMessages: 10, MaxBytes: 1000, Concurrency: 8, Send: func(_ context.Context, m []*Message) error {

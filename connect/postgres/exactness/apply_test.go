@@ -212,7 +212,7 @@ func TestTheTargetsTriggersDoNotFireAgain(t *testing.T) {
 	m.requireEqualAfter(`SELECT`)
 }
 
-func TestAChangeThatATriggerSkipsIsRefused(t *testing.T) {
+func TestAChangeThatATriggerSkipsIsRejected(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	for change, op := range map[string]string{`INSERT INTO t VALUES (3)`: "INSERT", `UPDATE t SET v = 1`: "UPDATE", `DELETE FROM t`: "DELETE", `TRUNCATE t`: "DELETE"} {
 		m := newMirror(t, db, setup{both: `CREATE TABLE t (id int PRIMARY KEY, v int)`}).start()

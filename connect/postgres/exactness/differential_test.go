@@ -18,7 +18,7 @@ import (
 	"penstock/connect/internal/systems"
 )
 
-// The outcomes of a seed. A refusal is followed by its reason.
+// The outcomes of a seed. A rejection is followed by its reason.
 const (
 	outcomeEqual    = "equal"
 	outcomeBetter   = "equal to the source, where the subscription lost changes"
@@ -27,7 +27,7 @@ const (
 )
 
 // Each seed is copied by the connector and by a subscription. Even seeds run on the oldest version, and odd ones on the newest.
-func TestCopiesEqualThoseOfASubscriptionOrAreRefused(t *testing.T) {
+func TestCopiesEqualThoseOfASubscriptionOrAreRejected(t *testing.T) {
 	systems.Only(t)
 	seeds := 24
 	if systems.Full() {
@@ -114,7 +114,7 @@ func newRace(t *testing.T, db *pgtest.Server, seed uint64) *race {
 	return r
 }
 
-// run goes on after a refusal, to see whether the subscription stops too.
+// run goes on after a rejection, to see whether the subscription stops too.
 func (r *race) run() (outcome string) {
 	if failures, _ := r.pipe.check(); failures != "" {
 		require.NotContains(r.t, failures, "SQLSTATE", "a step of the check could not run")
@@ -127,7 +127,7 @@ func (r *race) run() (outcome string) {
 			return outcomeStopped
 		}
 		if _, err := r.from.try(step.source); err == nil && step.target != "" {
-			_, _ = r.native.try(step.target) // a target that differs from the source may refuse it
+			_, _ = r.native.try(step.target) // a target that differs from the source may reject it
 			_, _ = r.copied.try(step.target)
 		}
 	}

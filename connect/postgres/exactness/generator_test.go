@@ -21,7 +21,7 @@ type scenario struct {
 	filters        map[string]string // the WHERE clause of each table that has one
 }
 
-// step runs at the source, which may refuse it as it would refuse an application. If the step has SQL for the
+// step runs at the source, which may reject it as it would reject an application. If the step has SQL for the
 // targets too, both copies catch up first.
 type step struct{ source, target string }
 
@@ -141,7 +141,7 @@ func (g *generator) newTable(name string) *table {
 	return t
 }
 
-// addGenerated mostly avoids two faults of the newest version, which have no copy to compare: it refuses updates of a
+// addGenerated mostly avoids two faults of the newest version, which have no copy to compare: it rejects updates of a
 // full identity with an unpublished generated column, and its subscription cannot write a published one.
 func (g *generator) addGenerated(t *table) {
 	if !g.chance(15) || g.version >= pgtest.Newest && t.full && !g.stored && g.chance(80) {

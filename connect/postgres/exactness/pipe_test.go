@@ -174,7 +174,7 @@ const createBeat = `CREATE TABLE beat (n serial PRIMARY KEY);`
 
 func isBeat(r *plugin.Record) bool { return strings.HasSuffix(r.Event.Subject, ".beat") }
 
-// refused is a stop for which the connector has given a reason of its own, or a constraint's.
+// rejected is a stop for which the connector has given a reason of its own, or a constraint's.
 type rejected string
 
 func (r rejected) Error() string { return string(r) }

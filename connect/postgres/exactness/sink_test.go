@@ -145,7 +145,7 @@ func TestAnAttemptTakesThreeRoundTripsForAnyNumberOfEvents(t *testing.T) {
 	})
 }
 
-// countRoundTrips forwards connections to target, and counts the answers that end with ReadyForQuery. A client
+// countRoundTrips forwards connections to target, and counts the responses that end with ReadyForQuery. A client
 // that does not pipeline waits for one after each statement.
 func countRoundTrips(t *testing.T, target string) (addr string, trips *atomic.Int64) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

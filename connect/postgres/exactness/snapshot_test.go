@@ -55,7 +55,7 @@ func TestKeysWorkWithTypesOutsideTheSearchPath(t *testing.T) {
 	})
 }
 
-func TestASnapshotIsRefusedWhereARowCannotComeTwice(t *testing.T) {
+func TestASnapshotIsRejectedWhereARowCannotComeTwice(t *testing.T) {
 	db := server(t, pgtest.Oldest)
 	m := newMirror(t, db, setup{both: `CREATE TABLE t (id int PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY NOTHING`,
 		publish: "t WITH (publish = 'insert')"}).withSnapshot()

@@ -69,7 +69,7 @@ func TestTheCheckNamesAnEmptyPublicationAndAMissingSnapshot(t *testing.T) {
 	m.requireFailure("has no tables")
 }
 
-// The server is the judge: the check must fail exactly if it refuses the application's update.
+// The server is the judge: the check must fail exactly if it rejects the application's update.
 func TestTheCheckNamesEachTableWhoseUpdatesThePublicationBreaks(t *testing.T) {
 	for _, version := range []int{pgtest.Oldest, pgtest.Newest} {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {

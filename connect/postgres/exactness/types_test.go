@@ -3,7 +3,7 @@ package exactness
 // kind is a type with values that are hard to copy.
 type kind struct {
 	name string
-	// values are SQL expressions. The source rounds or refuses those that do not fit.
+	// values are SQL expressions. The source rounds or rejects those that do not fit.
 	values []string
 	// wider and narrower are other types with the same values.
 	wider, narrower string

@@ -26,7 +26,7 @@ func TestReaderReadsAppendedValues(t *testing.T) {
 	require.NoError(t, r.Done())
 }
 
-func TestReaderRefuses(t *testing.T) {
+func TestReaderRejectsBadInput(t *testing.T) {
 	for name, c := range map[string]struct {
 		in   []byte
 		read func(*Reader)

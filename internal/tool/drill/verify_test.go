@@ -28,7 +28,7 @@ func TestABalancedLedgerMustAlsoMatchTheProducer(t *testing.T) {
 	}
 }
 
-func TestSequenceFindsGapsRepeatsAndChangedData(t *testing.T) {
+func TestSequenceFindsGapsDuplicatesAndChangedData(t *testing.T) {
 	event := func(id, data uint64) client.TailEvent {
 		return client.TailEvent{ID: fmt.Sprint(id), Raw: fmt.Appendf(nil, `{"data":%q}`, payload(data))}
 	}

@@ -259,7 +259,7 @@ func TestLiveInputIsSentAsItComesAndAtAnInterrupt(t *testing.T) {
 	})
 }
 
-func TestLostAnswersAreRepeatedUnderTheSameIDs(t *testing.T) {
+func TestLostResponsesAreRetriedUnderTheSameIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text, want := numbered(1000)
 		c := &cluster{
@@ -314,7 +314,7 @@ func TestFeedReportsAnUnknownOutcomeWhenItGivesUp(t *testing.T) {
 	})
 }
 
-func TestRefusedEventIsNamedByFileAndLine(t *testing.T) {
+func TestRejectedEventIsNamedByFileAndLine(t *testing.T) {
 	ordinal := 2
 	c := &cluster{before: func(int) error {
 		return &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:bad-event", Status: 400, Ordinal: &ordinal, Detail: "unexpected end"}}
@@ -329,7 +329,7 @@ func TestRefusedEventIsNamedByFileAndLine(t *testing.T) {
 }
 
 // The source is killed before the commit and after it, and resumes with another batch size.
-func TestSourceKilledAtAnyPointResumesWithoutGapOrRepeat(t *testing.T) {
+func TestSourceKilledAtAnyPointResumesWithoutGapOrDuplicate(t *testing.T) {
 	text, want := numbered(500)
 	path := file(t, "a.ndjson", text)
 	for seed := range uint64(20) {
@@ -363,7 +363,7 @@ func TestSourceKilledAtAnyPointResumesWithoutGapOrRepeat(t *testing.T) {
 	}
 }
 
-func TestResumeRefusesAnotherInput(t *testing.T) {
+func TestResumeRejectsAnotherInput(t *testing.T) {
 	c := &cluster{offset: &apitype.SourceOffset{Position: 7, Record: 2}}
 	require.ErrorContains(t, New(Config{Source: "s"}, c).File(ctx, file(t, "a.ndjson", "1\n2\n")), "only 4 bytes")
 	require.ErrorContains(t, New(Config{Source: "s"}, c).File(ctx, file(t, "a.ndjson", "123456789\n")), "no line ends there")

@@ -42,7 +42,7 @@ func TestACutLineDoesNotShareARequest(t *testing.T) {
 	})
 }
 
-func TestARotatedFileIsRefused(t *testing.T) {
+func TestARotatedFileIsRejected(t *testing.T) {
 	for _, lines := range []int{50, 5000} {
 		asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 			const header = "0\n"
@@ -57,7 +57,7 @@ func TestARotatedFileIsRefused(t *testing.T) {
 	}
 }
 
-func TestARefusedInputCanBeCorrected(t *testing.T) {
+func TestARejectedInputCanBeCorrected(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		c.before = func(int) error { return &client.Problem{Problem: apitype.Problem{Status: 400}} }
 		require.Error(t, send(Config{Source: "s"}, "{{{{{{\n"))

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// node is a fake Penstock node. It parses requests like a real one, and answer decides the response.
+// node is a fake Penstock node. It parses requests like a real one, and respond decides the response.
 type node struct {
 	*httptest.Server
 	mu     sync.Mutex
@@ -114,7 +114,7 @@ func TestJSONPayloadsAreJSONOfEverySize(t *testing.T) {
 	}
 }
 
-// The outcomes are committed, certainly not committed, and unknown. A lost answer is unknown. Each event counts once.
+// The outcomes are committed, certainly not committed, and unknown. A lost response is unknown. Each event counts once.
 func TestOutcomesAreCountedSeparately(t *testing.T) {
 	var n int
 	var mu sync.Mutex
@@ -131,7 +131,7 @@ func TestOutcomesAreCountedSeparately(t *testing.T) {
 			w.WriteHeader(http.StatusGatewayTimeout)
 			io.WriteString(w, `{"type":"urn:penstock:problem:unknown-outcome","committed":"unknown"}`)
 		case 2:
-			panic(http.ErrAbortHandler) // the connection ends without an answer
+			panic(http.ErrAbortHandler) // the connection ends without a response
 		case 3:
 			fmt.Fprintf(w, `{"accepted":%d,"duplicates":1}`, events-1)
 		default:
@@ -153,7 +153,7 @@ func TestOutcomesAreCountedSeparately(t *testing.T) {
 	require.True(t, r.Failed())
 }
 
-// One answer in a schedule is slow. With one connection the following requests are late, and their latency counts from
+// One response in a schedule is slow. With one connection the following requests are late, and their latency counts from
 // their due time.
 func TestAnOpenLoopSeesAStallInEveryRequestItHeldUp(t *testing.T) {
 	const stall = 400 * time.Millisecond
@@ -189,7 +189,7 @@ func TestARunEndsAtItsTime(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestBadRunsAreRefused(t *testing.T) {
+func TestBadRunsAreRejected(t *testing.T) {
 	for _, change := range []func(*Config){
 		func(c *Config) { c.Addresses = nil }, func(c *Config) { c.Events = 0 }, func(c *Config) { c.Duration = 0 },
 		func(c *Config) { c.Size = MaxSize + 1 }, func(c *Config) { c.Batch = 0 }, func(c *Config) { c.Connections = MaxConnections + 1 },

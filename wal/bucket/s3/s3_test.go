@@ -31,7 +31,7 @@ func open(t *testing.T, server *testbucket.Server, name string) *Store {
 	return s
 }
 
-func TestTheProbeRefusesAMissingBucketAndIgnoredConditions(t *testing.T) {
+func TestTheProbeRejectsAMissingBucketAndIgnoredConditions(t *testing.T) {
 	server := testbucket.InMemory(t)
 	probe := func(name string) error {
 		_, err := bucket.Open(t.Context(), open(t, server, name), bucket.NewMetrics(nil), slog.New(slog.DiscardHandler))
@@ -48,7 +48,7 @@ func TestTheProbeRefusesAMissingBucketAndIgnoredConditions(t *testing.T) {
 	}
 }
 
-func TestOtherAnswersAreNeitherDefiniteNorRepeated(t *testing.T) {
+func TestOtherResponsesAreNeitherDefiniteNorRetried(t *testing.T) {
 	server := testbucket.InMemory(t)
 	s := open(t, server, testbucket.Name)
 	for _, status := range []int{200, 302, 403, 404, 409, 500, 503} {

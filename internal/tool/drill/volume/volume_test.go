@@ -64,7 +64,7 @@ func TestProbeReportsFailedSyncsAndChangedData(t *testing.T) {
 	requireEmpty(t, dir)
 }
 
-func TestFillRefusesALargeFileSystem(t *testing.T) {
+func TestFillRejectsALargeFileSystem(t *testing.T) {
 	dir := t.TempDir()
 	require.ErrorContains(t, Fill(dir, 1<<20), "may be shared")
 	requireEmpty(t, dir)

@@ -36,7 +36,7 @@ func (w *writer) fill(channel string) (err error) {
 	return err
 }
 
-func TestChannelsThatFillTheVolumeLeaveRoomForOthers(t *testing.T) {
+func TestChannelsThatFillTheVolumeLeaveSpaceForOthers(t *testing.T) {
 	for name, bound := range map[string]func(*Config){
 		"max_bytes": func(c *Config) { c.MaxBytes = 1 << 20 },
 		"max_files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 4, 256<<10 },
@@ -59,7 +59,7 @@ func TestChannelsThatFillTheVolumeLeaveRoomForOthers(t *testing.T) {
 	}
 }
 
-func TestDropOldestTakesFromTheLargestHolder(t *testing.T) {
+func TestDropOldestTakesFromTheLargestChannel(t *testing.T) {
 	lost := map[string]int{}
 	w := &writer{t: t, Volume: open(t, memfs.New(), func(c *Config) {
 		c.MaxBytes, c.SegmentBytes, c.Overflow = 128<<10, 16<<10, DropOldest
@@ -81,7 +81,7 @@ func TestDropOldestTakesFromTheLargestHolder(t *testing.T) {
 	require.Equal(t, w.n, w.Len()+lost["evil"])
 }
 
-func TestFailedReplaysDoNotGrowAChannelBeyondItsShare(t *testing.T) {
+func TestFailedReplaysDoNotGrowAChannelBeyondItsQuota(t *testing.T) {
 	w := &writer{Volume: open(t, memfs.New(), func(c *Config) { c.MaxBytes = 128 << 10 }), t: t}
 	_ = w.fill("evil")
 	var changes []Change
@@ -97,7 +97,7 @@ func TestFailedReplaysDoNotGrowAChannelBeyondItsShare(t *testing.T) {
 	require.Equal(t, 2, r.RedeliveryCount)
 }
 
-func TestTheVolumeIsFullWhileItRefusesALargeRecord(t *testing.T) {
+func TestTheVolumeIsFullWhileItRejectsALargeRecord(t *testing.T) {
 	now := at
 	w := &writer{t: t, Volume: open(t, memfs.New(), func(c *Config) { c.MaxBytes, c.Now = 1<<20, func() time.Time { return now } })}
 	full := func() bool {

@@ -26,7 +26,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// stranger is an attacker who reaches the node ports. It knows the cluster's id, its name and every format, but has no
+// intruder is an attacker who reaches the node ports. It knows the cluster's id, its name and every format, but has no
 // key. It also claims version 1, in the hope that this needs no key.
 type intruder struct {
 	cluster []byte
@@ -55,7 +55,7 @@ func (s intruder) header(version, kind byte, to string) []byte {
 	return b
 }
 
-// say opens a connection, sends a forged proof, and then sends the message. It returns any answer within two seconds.
+// say opens a connection, sends a forged proof, and then sends the message. It returns any response within two seconds.
 func (s intruder) say(addr string, version, kind byte, to string, message []byte) []byte {
 	conn, err := net.DialTimeout("tcp", addr, 3*time.Second)
 	if err != nil {
@@ -87,7 +87,7 @@ func request(method string, body []byte) []byte {
 	return sized(append(append(b, method...), body...))
 }
 
-// knownToAll starts three nodes with a payload that only a consumer may read. Its stranger has a viewer's knowledge.
+// knownToAll starts three nodes with a payload that only a consumer may read. Its intruder has a viewer's knowledge.
 func knownToAll(t *testing.T) (*group, intruder) {
 	g, k := startGuarded(t, options{}, oneOfEach)
 	_, err := g.leader().clientAs(k.tokens["admin"]).PutChannel(context.Background(), "orders", channelSpec("orders", ""), client.PutOptions{})
@@ -118,7 +118,7 @@ func unharmed(t *testing.T, g *group, before apitype.Cluster) {
 
 // With the Raft port and the cluster's id, an attacker could read payloads, delete channels, and stop
 // all nodes permanently.
-func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
+func TestAnUnauthenticatedCallerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
@@ -138,9 +138,9 @@ func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "the rejection is reported")
 }
 
-// On the gossip port, a forged hello got a node refused permanently. One message ended a process, and
+// On the gossip port, a forged hello got a node rejected permanently. One message ended a process, and
 // one packet used up a core and the memory.
-func TestAStrangerOnTheGossipPortStopsNoNode(t *testing.T) {
+func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
@@ -174,7 +174,7 @@ func TestAStrangerOnTheGossipPortStopsNoNode(t *testing.T) {
 	again.waitReady(30 * time.Second)
 }
 
-// impersonate sends a hello in a victim's name that claims many restarts. It takes the details from an answer.
+// impersonate sends a hello in a victim's name that claims many restarts. It takes the details from a response.
 func (s intruder) impersonate(p, victim *process, version byte) {
 	type info struct {
 		ID          string `json:"id"`
@@ -221,7 +221,7 @@ func residentKiB(t *testing.T, p *process) int {
 }
 
 // An attacker who held all connection slots of the node ports kept restarted nodes out.
-func TestAStrangerKeepsNoRestartedNodeOut(t *testing.T) {
+func TestAnUnauthenticatedCallerKeepsNoRestartedNodeOut(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)

@@ -10,7 +10,7 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-func TestAFormerHolderMayOnlyFinishItsRequests(t *testing.T) {
+func TestAFormerActiveNodeMayOnlyFinishItsRequests(t *testing.T) {
 	// n2 takes over at 10 s with entry 100, and acknowledges at 12 s. n1 wakes at 20 s.
 	for name, c := range map[string]struct {
 		index           uint64

@@ -56,7 +56,7 @@ func poisonBatch(first, n int) []byte {
 	return []byte("[" + strings.Join(events, ",") + "]")
 }
 
-// honest sends one request of the honest channel, and requires that no limit refuses it.
+// honest sends one request of the honest channel, and requires that no limit rejects it.
 func (n *neighbours) honest(body []byte) {
 	for {
 		status, response := n.nodes[n.sent%len(n.nodes)].post("/v1/channels/honest/events", batchType, body)
@@ -73,7 +73,7 @@ func (n *neighbours) valid(size int) {
 	n.sent++
 }
 
-// attack sends evil's requests, with an honest one after each, until done returns true for an answer.
+// attack sends evil's requests, with an honest one after each, until done returns true for a response.
 func (n *neighbours) attack(what string, within time.Duration, body func(i int) []byte, done func(status int, response string) bool) {
 	i := 0
 	eventually(n.t, within, what, func() error {
@@ -99,7 +99,7 @@ func (n *neighbours) unharmed() {
 	require.Len(n.t, n.hook.takenIDs(n.t), n.sent)
 }
 
-func TestAHostileChannelFillsOnlyItsShareOfTheVolumes(t *testing.T) {
+func TestAHostileChannelFillsOnlyItsQuotaOfTheVolumes(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}}, nowhere(6)...)
@@ -110,7 +110,7 @@ func TestAHostileChannelFillsOnlyItsShareOfTheVolumes(t *testing.T) {
 }
 
 // The full form reaches the default of dead_letter.max_open.
-func TestAHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
+func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	most := scale(t, 1_000_000, 8000)
@@ -134,7 +134,7 @@ func TestAHostileChannelFillsOnlyItsShareOfTheMemory(t *testing.T) {
 }
 
 // The backlog pins the oldest end of the log, so the honest channel's delivered events must be freed behind it.
-func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
+func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", maxBytes: "48MiB", trailing: 16}, nowhere(1)...)
@@ -142,9 +142,9 @@ func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 		require.NotEqual(t, 507, status, response)
 		return status == 429 && strings.Contains(response, "quota of the log")
 	})
-	held := func() float64 { return n.nodes[0].metric("penstock_retention_pinned_ratio") / 2 } // a share is half of this log
+	held := func() float64 { return n.nodes[0].metric("penstock_retention_pinned_ratio") / 2 } // a quota is half of this log
 	for range scale(t, 20, 1) {
-		for held() < 0.69 { // a lap begins at 11/16 in so small a log
+		for held() < 0.69 { // a pass begins at 11/16 in so small a log
 			n.valid(128 << 10)
 		}
 		eventually(t, time.Minute, "the delivered events behind the backlog are freed", func() error {
@@ -159,7 +159,7 @@ func TestAHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	n.unharmed()
 }
 
-func TestOperatorsFillOnlyTheirShareOfTheAuditTrail(t *testing.T) {
+func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{}, map[string][]string{
