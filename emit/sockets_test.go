@@ -79,7 +79,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 30*time.Second, 5*time.Millisecond, what)
 }
 
-func TestRefusedEventsEndAndTheOthersArrive(t *testing.T) {
+func TestRejectedEventsEndAndTheOthersArrive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
 			switch id {
@@ -138,7 +138,7 @@ func TestRefusedEventsEndAndTheOthersArrive(t *testing.T) {
 }
 
 // The test covers the first minute and one more hour, with the default backoff.
-func TestRefusedEventsAreNotSentAgain(t *testing.T) {
+func TestRejectedEventsAreNotSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Batch) Result {

@@ -49,8 +49,8 @@ func peer(args []string) error {
 	return errors.New("no such peer")
 }
 
-// slowAnswer is how long the path /slow takes.
-const slowAnswer = time.Second
+// slowResponse is how long the path /slow takes.
+const slowResponse = time.Second
 
 // receive takes webhooks.
 func receive(addr string) error {
@@ -60,7 +60,7 @@ func receive(addr string) error {
 	}
 	server := load.Receiver{Took: func(path string, _ int64) {
 		if path == "/slow" {
-			time.Sleep(slowAnswer)
+			time.Sleep(slowResponse)
 		}
 	}}
 	return server.Serve(l)

@@ -145,10 +145,10 @@ func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel s
 	if err != nil {
 		return sent{}, err
 	}
-	if refused := out.Events - out.Accepted; refused*maxRefusedOneIn > out.Events {
-		return sent{}, fmt.Errorf("too many events were refused: %+v", out)
-	} else if refused > 0 {
-		fmt.Fprintf(os.Stderr, "%d of %d events were not accepted: %v\n", refused, out.Events, out.Faults)
+	if rejected := out.Events - out.Accepted; rejected*maxRejectedOneIn > out.Events {
+		return sent{}, fmt.Errorf("too many events were rejected: %+v", out)
+	} else if rejected > 0 {
+		fmt.Fprintf(os.Stderr, "%d of %d events were not accepted: %v\n", rejected, out.Events, out.Faults)
 	}
 	return sent{
 		events: out.Accepted, seconds: out.Seconds, p50: out.Latency.P50, p99: out.Latency.P99,
@@ -156,8 +156,8 @@ func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel s
 	}, nil
 }
 
-// maxRefusedOneIn allows for a change of leader during a row, which a busy machine can cause.
-const maxRefusedOneIn = 50
+// maxRejectedOneIn allows for a change of leader during a row, which a busy machine can cause.
+const maxRejectedOneIn = 50
 
 // verb runs a penstock command and decodes its JSON output. A failed command counts if it printed a result.
 func (p *penstock) verb(ctx context.Context, out any, args ...string) error {

@@ -60,7 +60,7 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 	return db, nil
 }
 
-// unprivileged returns a command line that does not run as root, which PostgreSQL refuses.
+// unprivileged returns a command line for a user other than root, as PostgreSQL requires.
 func unprivileged(command ...string) []string {
 	if os.Getuid() != 0 {
 		return command

@@ -58,7 +58,7 @@ func (q sqsQueue) work(ctx context.Context, worker, most int) (int, error) {
 	return len(out.Messages), errors.Join(err, q.at(worker).Delete(ctx, out.Messages...))
 }
 
-// idlePolls fails if any request is refused. The polls end at different times, and are then made again.
+// idlePolls fails if any request is rejected. The polls end at different times, and are then made again.
 func (q sqsQueue) idlePolls(ctx context.Context, o options, n note) error {
 	alone, err := measureWarm(ctx, o, q.penstock, oneRequest)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 )
 
 // raftSystem is bare hashicorp/raft. Each message is one entry, and the state machine keeps nothing. A socket
-// accepts frames and answers each with one byte. The settings are the best that we found: a cache of 4096
+// accepts frames and acknowledges each with one byte. The settings are the best that we found: a cache of 4096
 // entries, and 1024 entries per request.
 type raftSystem struct {
 	store   string // raft-wal or raft-boltdb
@@ -168,7 +168,7 @@ func runRaft(i int, dir, store string, addresses []string) error {
 	}
 }
 
-// serveRaft says whether this node leads, then takes frames and answers each, in order, once it is committed.
+// serveRaft says whether this node leads, then takes frames and acknowledges each, in order, once it is committed.
 func serveRaft(c net.Conn, r *raft.Raft) {
 	defer c.Close()
 	leads := byte(0)

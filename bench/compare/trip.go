@@ -41,7 +41,7 @@ type destination struct {
 	payload               func() []byte
 	last                  int
 	due                   map[int]time.Time // of the events on their way
-	room                  *semaphore.Weighted
+	capacity              *semaphore.Weighted
 	arrived, acknowledged *stopwatch
 	webhooks              int
 }
@@ -69,7 +69,7 @@ func (d *destination) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if due, ok := d.due[n]; ok {
 			delete(d.due, n)
 			d.arrived.record(due)
-			d.room.Release(1)
+			d.capacity.Release(1)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (d *destination) measure(ctx context.Context, t traffic, path route, length
 	onTheirWay := int64(max(1000, 100*t.batch))
 	before := familyCPU(path.servers)
 	d.mu.Lock()
-	d.room = semaphore.NewWeighted(onTheirWay)
+	d.capacity = semaphore.NewWeighted(onTheirWay)
 	d.arrived = startStopwatch()
 	d.acknowledged = startStopwatch()
 	d.webhooks = 0
@@ -90,7 +90,7 @@ func (d *destination) measure(ctx context.Context, t traffic, path route, length
 	if err := d.produce(ctx, t, path, length); err != nil {
 		return trip{}, err
 	}
-	if err := d.room.Acquire(ctx, onTheirWay); err != nil {
+	if err := d.capacity.Acquire(ctx, onTheirWay); err != nil {
 		return trip{}, fmt.Errorf("wait for the last events: %w", err)
 	}
 	d.mu.Lock()
@@ -130,7 +130,7 @@ func (d *destination) produce(ctx context.Context, t traffic, path route, length
 }
 
 func (d *destination) request(ctx context.Context, path route, batch int, due time.Time) error {
-	if err := d.room.Acquire(ctx, int64(batch)); err != nil {
+	if err := d.capacity.Acquire(ctx, int64(batch)); err != nil {
 		return err
 	}
 	events := make([][]byte, batch)

@@ -58,7 +58,7 @@ func runWorker(database, webhookURL, claim, batch string) error {
 	return loops.Wait()
 }
 
-// drain commits each deletion only after the destination has answered, which makes delivery at-least-once.
+// drain commits each deletion only after the destination has responded, which makes delivery at-least-once.
 func (w outboxWorker) drain(ctx context.Context) error {
 	query := fmt.Sprintf(`DELETE FROM outbox WHERE id = ANY(ARRAY(SELECT id FROM outbox ORDER BY id LIMIT %d FOR UPDATE SKIP LOCKED))
 		RETURNING id, created, data`, w.claim)

@@ -88,7 +88,7 @@ func serveConnections(t *testing.T, serve func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-func TestBytesBehindAnAnswerFailNoAttempt(t *testing.T) {
+func TestBytesBehindAResponseFailNoAttempt(t *testing.T) {
 	for _, response := range wholeResponses {
 		var requests atomic.Int64
 		address := serveConnections(t, func(c net.Conn) {

@@ -1,4 +1,4 @@
-# worker.sh WORKER: the example worker fails on a row, which has its id under "after". A mended worker gets the replay.
+# worker.sh WORKER: the example worker fails on a row, which has its id under "after". A fixed worker gets the replay.
 set -euo pipefail
 port=${PENSTOCK_ADDR#*:}
 export PENSTOCK_SECRET_GITHUB=a-secret-of-the-webhook PENSTOCK_SECRET_DB=a-password
@@ -50,8 +50,8 @@ position=$(curl -fsS "http://$PENSTOCK_ADDR/v1/dlq" | /usr/bin/python3 -c 'impor
 curl -fsS "http://$PENSTOCK_ADDR/console/event?channel=tasks&position=$position" | grep -oE 'Received by [^<]*|Given back' | paste - - | tee story
 [ "$(grep -c 'Received by anonymous@127.0.0.1.Given back' story)" = 5 ]
 
-sed 's/\["id"\]/["after"]["id"]/' "$1" >mended.py
-/usr/bin/python3 mended.py jobs >worker.log 2>&1 &
+sed 's/\["id"\]/["after"]["id"]/' "$1" >fixed.py
+/usr/bin/python3 fixed.py jobs >worker.log 2>&1 &
 penstock dlq replay --channel tasks --emitter jobs --wait
 await delivered 3
 await filtered 2

@@ -19,7 +19,7 @@ test("an onRetry that fails gives a warning, and the event is committed", async 
   }
 });
 
-test("data that JSON would lose is refused", async () => {
+test("data that JSON would lose is rejected", async () => {
   const p = producer();
   for (const data of [Infinity, { a: [NaN] }, new Map([["a", 1]]), { a: new Set([1]) }, new ArrayBuffer(1), Promise.resolve(1), 1n]) {
     await assert.rejects(p.send({ type: "t", data }), NotCommitted);

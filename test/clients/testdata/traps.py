@@ -83,9 +83,9 @@ class Traps(unittest.TestCase):
         with producer() as p:
             p.send(Event("t"))
             if (child := os.fork()) == 0:
-                refused = isinstance(p.enqueue(Event("t")).exception(), NotCommitted)
+                rejected = isinstance(p.enqueue(Event("t")).exception(), NotCommitted)
                 p.close()
-                os._exit(0 if refused else 1)
+                os._exit(0 if rejected else 1)
             self.assertEqual(0, os.waitpid(child, 0)[1])
             p.send(Event("t"))
 
