@@ -14,7 +14,7 @@ type route struct {
 
 type address struct {
 	base     string
-	node     string    // that responded here last; empty if none has
+	node     string    // the node that last responded here; empty if none has
 	failures int       // in a row
 	rests    time.Time // it gets no request before
 	shunned  time.Time // a producer that has a working address does not look for the leader here before

@@ -96,8 +96,8 @@ func (a *fsmAdapter) Snapshot() (raft.FSMSnapshot, error) {
 	return a.c.replica.Freeze(gen, a.abort)
 }
 
-// Restore implements raft.FSM. It is only reached for an installation: Raft is told not to restore at start, and raft.Restore is never
-// called.
+// Restore implements raft.FSM. It is only reached for an installation: Raft is told not to restore at start, and
+// raft.Restore is never called.
 func (a *fsmAdapter) Restore(data io.ReadCloser) error {
 	c := a.c
 	marker := c.replica.Snapshots.Pending()

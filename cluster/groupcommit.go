@@ -20,7 +20,8 @@ const (
 	// would only queue there and cost another fsync. A full entry never waits.
 	patience      = 3 * time.Millisecond
 	entriesAtWork = 3
-	// entriesAtMost bounds full entries. It is below MaxAppendEntries, the capacity of Raft's apply channel, so that Apply never waits.
+	// entriesAtMost bounds full entries. It is below MaxAppendEntries, the capacity of Raft's apply channel, so that
+	// Apply never waits.
 	entriesAtMost = 32
 	applyEnqueue  = 2 * time.Second
 	commandExtra  = 128 // overhead of one command, counted for admission
@@ -79,8 +80,8 @@ func newGroupCommit(target int, build func([][]byte) []byte, apply func([]byte, 
 
 func (g *groupCommit) wake() { loop.Poke(g.notify) }
 
-// propose waits for the result of command or the end of ctx. leave is called once, when the command is no longer held: that is later
-// than the return if ctx ends first.
+// propose waits for the result of command or the end of ctx. leave is called once, when the command is no longer held:
+// that is later than the return if ctx ends first.
 func (g *groupCommit) propose(ctx context.Context, command []byte, leave func()) ([]byte, *ProposeError) {
 	p := &proposal{ctx: ctx, command: command, done: make(chan proposalResult, 1), leave: leave}
 	g.mu.Lock()

@@ -212,7 +212,7 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 	}
 }
 
-// await waits for a future no longer than ctx. Some futures of Raft never complete when it shuts down; such a one costs a
+// await waits for a future no longer than ctx. Some futures of Raft never complete when it shuts down; each of those costs a
 // goroutine.
 func await(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)

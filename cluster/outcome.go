@@ -78,8 +78,8 @@ func unknown(r Reason, err error) *ProposeError {
 //	ErrNotLeader                     rejected by the main loop of a node that does not lead
 //	ErrLeadershipTransferInProgress  rejected by the leader's loop before dispatch
 //
-// ErrRaftShutdown is not among them: processLogs gives it for an entry that is committed and only not applied here. Nor is a raw store
-// error: a write whose fsync failed may be on disk and commit later.
+// ErrRaftShutdown is not among them: processLogs gives it for an entry that is committed and only not applied here. Nor is
+// a raw store error: a write whose fsync failed may be on disk and commit later.
 func classifyApply(err error) *ProposeError {
 	switch {
 	case err == nil:

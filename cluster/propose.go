@@ -15,8 +15,8 @@ const (
 	defaultPropose = 10 * time.Second
 )
 
-// Propose commits one command and returns the state machine's result for it, from any node. It waits no longer than ctx, or 10 s when
-// ctx has no deadline, and no longer than Config.LeaderWait for a leader. Every error is a *ProposeError.
+// Propose commits one command and returns the state machine's result for it, from any node. It waits no longer than ctx,
+// or 10 s when ctx has no deadline, and no longer than Config.LeaderWait for a leader. Every error is a *ProposeError.
 //
 // The caller must not modify command, even after an error, because it may still be in flight.
 func (c *Cluster) Propose(ctx context.Context, command []byte) ([]byte, error) {

@@ -53,7 +53,7 @@ func TestAVoterInDoubtVotesOnlyForTheBestLogOfAllVoters(t *testing.T) {
 	})
 }
 
-func TestANodeRespondsForRaftOnlyWhatItsDoubtOrItsDurableLogDecides(t *testing.T) {
+func TestANodeRespondsInRaftsPlaceOnlyWhenItsDoubtOrItsDurableLogDecides(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "n1")

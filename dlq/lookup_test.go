@@ -68,7 +68,7 @@ type failing struct{}
 
 func (failing) Write([]byte) (int, error) { return 0, errors.New("no") }
 
-func TestRebuildAddsMissingRecordsAndMayBeRetried(t *testing.T) {
+func TestRebuildAddsMissingRecordsAndIsIdempotent(t *testing.T) {
 	v := open(t, memfs.New())
 	require.NoError(t, v.Append(t.Context(), records(1, 2)))
 	newer := record(2)

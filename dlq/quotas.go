@@ -68,7 +68,7 @@ func (v *Volume) largest(channel string, n int64) string {
 	return channel
 }
 
-// freeSpace frees space for n bytes of a channel. The largest channel loses its records in the oldest file that has any.
+// freeSpace makes space for n bytes of a channel. The largest channel loses its records in the oldest file that has any.
 // freeSpace holds no lock while Discard runs.
 func (v *Volume) freeSpace(ctx context.Context, channel string, n int64) error {
 	v.dropMu.Lock()

@@ -13,7 +13,7 @@ import (
 type segment struct {
 	number                     uint64
 	size                       int64
-	records                    int // lines; duplicates of an id count
+	records                    int // lines, including those with a duplicate id
 	replaced                   int // lines superseded by a later record
 	oldestDead, oldestPoisoned time.Time
 	channels                   map[string]int64 // bytes by channel

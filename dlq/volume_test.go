@@ -196,7 +196,7 @@ func TestSealedNumbersAreNotUsedTwice(t *testing.T) {
 	require.Equal(t, []string{sealedName(2)}, names(t, fsys))
 }
 
-func TestFailedWritesAreFixedAndAckedRecordsStay(t *testing.T) {
+func TestTheVolumeRecoversFromFailedWritesAndAckedRecordsStay(t *testing.T) {
 	noSpace := errors.New("no space left on device")
 	for name, fault := range map[string]struct {
 		kind    errfs.Kind

@@ -109,7 +109,7 @@ func (r *runner) tryDelay(b *Batch) bool {
 }
 
 // nextDelay returns the time until the next delayed event can be admitted. ok is false if time alone does not help. The
-// first ownCapacity events need no capacity, because the delays may have taken all of it.
+// first ownCapacity events need no reservation, because the delays may have taken all the capacity.
 func (r *runner) nextDelay() (wait time.Duration, ok bool) {
 	if r.delays.len() == 0 || r.stop.stopping || !r.mode.wantsMore() || r.waiting >= ownCapacity && !r.hasCapacity() {
 		return 0, false

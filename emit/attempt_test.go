@@ -61,7 +61,7 @@ func TestAnEmitterWithoutAConcurrencyMakesSixteenAttemptsAtATime(t *testing.T) {
 	})
 }
 
-func TestOnlyFailuresThatAreNoRejectionsMakeAnEmitterLookPastTheOldestEvents(t *testing.T) {
+func TestOnlyFailuresOtherThanRejectionsMakeAnEmitterLookPastTheOldestEvents(t *testing.T) {
 	for class, want := range map[delivery.Class]uint64{delivery.ClassTransient: 20, delivery.ClassPermanent: burstFailures + 1} {
 		synctest.Test(t, func(t *testing.T) {
 			w, cfg := newHarness(t), config()

@@ -200,7 +200,7 @@ func TestAnOwnerWithoutALeaderServesNoWorkerUntilItHasOneAgain(t *testing.T) {
 	})
 }
 
-func TestAQueueThatStopsRespondsToWhatItHasBegunAndRejectsTheRest(t *testing.T) {
+func TestAStoppingQueueFinishesWhatItHasBegunAndRejectsTheRest(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
 		q.put(1)
 		q.leasedBefore(1, 1, time.Hour)

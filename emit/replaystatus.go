@@ -42,7 +42,7 @@ type replies struct {
 	mu      sync.Mutex
 	of      map[string]ReplayStatus
 	waiting int
-	all     chan struct{} // closed when each id has its response
+	all     chan struct{} // closed when each id has its status
 }
 
 func newReplies(ids []string) *replies {

@@ -159,7 +159,7 @@ func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
 	}
 }
 
-// respond tells the waiting operator, if there is one.
+// respond gives the result to the waiting operator, if there is one.
 func (batch *trackedBatch) respond(state ReplayState, detail string) {
 	if batch.operator != nil {
 		batch.operator <- ReplayStatus{State: state, Detail: detail}

@@ -21,7 +21,7 @@ import (
 	"penstock/internal/vnet"
 )
 
-func TestATestOfAWebhookSendsOneMarkedEventAndTellsTheResponse(t *testing.T) {
+func TestATestOfAWebhookSendsOneMarkedEventAndReportsTheResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newReceiver(t, func(id string, w http.ResponseWriter, r *http.Request) {
 			assert.Equal(t, TestEventType, r.Header.Get("ce-type"))

@@ -22,7 +22,7 @@ func (p *push) startRequested(now time.Time) {
 	}
 }
 
-// onRequested ends an attempt that an operator asked for. After a success, finish responds.
+// onRequested ends an attempt that an operator asked for. After a success, finish gives the operator the result.
 func (p *push) onRequested(d *attemptDone) {
 	switch {
 	case d.gone:

@@ -108,8 +108,8 @@ func TestInvalidUTF8IsRejectedWithItsPosition(t *testing.T) {
 	require.Equal(t, "caf\xe1 and more", string(back.Data))
 }
 
-// Two events with the same producer id in one request have the same dedup
-// key. The content hash distinguishes a duplicate from a conflict.
+// Two events with the same producer id in one request have the same dedup key. The content hash distinguishes a
+// duplicate from a conflict.
 func TestDuplicatesInOneRequestShareTheirKey(t *testing.T) {
 	make := func(id, data string) Event {
 		return Event{ID: id, Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON}
@@ -130,7 +130,7 @@ func TestDuplicatesInOneRequestShareTheirKey(t *testing.T) {
 }
 
 // All modes follow the same rules. They reject a byte order mark before JSON, a duplicate envelope key and a
-// repeated header. They keep a duplicate key in the data.
+// duplicate header. They keep a duplicate key in the data.
 func TestByteOrderMarksAndDuplicateKeys(t *testing.T) {
 	const bom = "\xef\xbb\xbf"
 	const one = `{"specversion":"1.0","id":"1","source":"s","type":"t","data":1}`

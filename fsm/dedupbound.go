@@ -13,7 +13,7 @@ import (
 // This file bounds the memory used by the producer ids of all channels together.
 //
 //   - Channels with on_full: reject keep their ids for the whole window. Together they may use 7/8 of the
-//     bound. Each may use 7/8 of the part of that quota left by the others. So a flood on one channel leaves
+//     bound. Each may use 7/8 of what the others leave of that amount. So a flood on one channel leaves
 //     space for the rest.
 //   - Channels with on_full: shorten never reject events. While the total exceeds the bound, the one with the
 //     most droppable ids loses its oldest generation. So a flood shortens only its own window.

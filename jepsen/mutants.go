@@ -42,7 +42,7 @@ func hunts() map[mutant.Name]hunt {
 		mutant.LabelAtFloor:         {[]string{"replace-all"}, 10 * time.Second, standing, []string{"deliveries"}},
 		mutant.NoBaseRecord:         {[]string{"replace-all"}, 10 * time.Second, standing, []string{"reactions"}},
 		mutant.WipedNodeKeepsID:     {[]string{"lost-disk"}, 10 * time.Second, nil, []string{"reactions"}},
-		mutant.VoteNotPersisted:     {[]string{"kill-all", "kill"}, 30 * time.Second, nil, append([]string{"leaders and terms", "reactions"}, lost...)}, // a node rejects a vote that is older than its log
+		mutant.VoteNotPersisted:     {[]string{"kill-all", "kill"}, 30 * time.Second, nil, append([]string{"leaders and terms", "reactions"}, lost...)}, // a node does not start if its stored vote is older than its log
 		mutant.CommitBeforeOwnFsync: {[]string{"power-unsynced"}, 60 * time.Second, unordered, lost},
 		mutant.WallClockLeads:       {[]string{"clocks"}, 40 * time.Second, apart, []string{"cluster time", "dedup windows", "retry budgets"}},
 		mutant.AckBeforeCommit:      {[]string{"kill-all", "delay", "fsync-slow", "partition", "partition-oneway", "kill"}, 72 * time.Second, queues, []string{"queues"}}, // a slow commit widens the gap

@@ -115,7 +115,7 @@ func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop f
 }
 
 // finishRequests waits for all accepted requests. After the grace period it aborts unfinished uploads, and
-// responds to them as not committed.
+// tells their clients that nothing was committed.
 func (n *Node) finishRequests(ctx context.Context) error {
 	grace := time.AfterFunc(uploadsFor(time.Duration(n.cfg.Drain)), n.api.CutBodies)
 	defer grace.Stop()

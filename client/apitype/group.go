@@ -69,7 +69,7 @@ func (g Group) Selector() Selector {
 // DiscardRequest gives up the selected dead letters of one emitter.
 type DiscardRequest struct {
 	Selector
-	// AtMost, unless it is 0, rejects the request if it selects more events.
+	// AtMost, unless it is 0, makes the request fail if it selects more events.
 	AtMost uint64 `json:"at_most,omitempty"`
 	Reason string `json:"reason,omitempty"` // required, except in a dry run
 	DryRun bool   `json:"dry_run,omitempty"`

@@ -7,7 +7,7 @@ type Status struct {
 	Cluster string    `json:"cluster"` // the name
 	NodeID  string    `json:"node_id"` // of the node that responds
 	At      time.Time `json:"at"`      // the cluster's time
-	// Headline is the response in one sentence, and Summary adds the state of the nodes and the ledgers.
+	// Headline is the status in one sentence, and Summary adds the state of the nodes and the ledgers.
 	Headline string `json:"headline"`
 	Summary  string `json:"summary"`
 	// Findings has the most urgent first, and at most 100. MoreFindings counts the others.
@@ -58,7 +58,7 @@ type Node struct {
 	Owns   int    `json:"owns"`             // emitters
 }
 
-// The states of a Node. The response lacks all that only a silent node knows.
+// The states of a Node. A Status lacks whatever only a silent node knows.
 const (
 	NodeReady    = "ready"
 	NodeNotReady = "not ready"

@@ -85,10 +85,10 @@ func (s *LogStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{
 
 // StoreLogs implements raft.LogStore. Only Raft's main goroutine calls it.
 //
-// On a leader it returns before the fsync, so that replication overlaps with it (docs/internals/decisions/0006-the-leader-sends-while-its-fsync-runs.md). Raft
-// then wrongly counts the local copy as durable. Three guards keep that safe: applying an entry waits for
-// AwaitDurable, so does a successful response to AppendEntries, and Durable caps every commit index that
-// leaves the node.
+// On a leader it returns before the fsync, so that replication overlaps with it
+// (docs/internals/decisions/0006-the-leader-sends-while-its-fsync-runs.md). Raft then wrongly counts the local copy as
+// durable. Three guards keep that safe: applying an entry waits for AwaitDurable, so does a successful response to
+// AppendEntries, and Durable caps every commit index that leaves the node.
 func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 	for _, e := range entries {
 		if _, ok := stubOf(e); ok {

@@ -23,10 +23,10 @@ const (
 	paceGuess    = 10 * time.Millisecond  // what a commit takes undisturbed, when none was seen
 )
 
-// Pacer limits a leader's traffic to joining nodes to protect ingest latency (docs/internals/decisions/0011-the-join-rate-follows-commit-latency.md). Joining
-// nodes do not vote, so no commit waits for them. The rate halves while commits take 25 % longer than
-// usual, and grows by a step otherwise. It doubles while there are no commits. Pacer is safe for concurrent
-// use.
+// Pacer limits a leader's traffic to joining nodes to protect ingest latency
+// (docs/internals/decisions/0011-the-join-rate-follows-commit-latency.md). Joining nodes do not vote, so no commit waits
+// for them. The rate halves while commits take 25 % longer than usual, and grows by a step otherwise. It doubles while
+// there are no commits. Pacer is safe for concurrent use.
 //
 // Invariant: each joining node gets at least paceMin and at least twice the log's growth, so every join
 // ends.

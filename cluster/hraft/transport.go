@@ -163,7 +163,7 @@ func (t *Transport) respondDurably(rpc raft.RPC) raft.RPC {
 					a = raft.RPCResponse{Error: err}
 				}
 			}
-			to <- a // has capacity, as for Raft itself
+			to <- a // the channel has space, as it has for Raft itself
 		case <-t.done:
 		}
 	})

@@ -44,7 +44,7 @@ func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 	return s, c, l
 }
 
-func TestCallsShareAConnectionAndRespondInAnyOrder(t *testing.T) {
+func TestCallsShareAConnectionAndCompleteInAnyOrder(t *testing.T) {
 	s, c, _ := peerPair(t)
 	release := make(chan struct{})
 	s.Handle("slow", FewSlots, func(ctx context.Context, from string, body []byte) ([]byte, error) {

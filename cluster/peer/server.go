@@ -25,8 +25,8 @@ const (
 // Handler responds to one request from the node from. It may keep body.
 type Handler func(ctx context.Context, from string, body []byte) ([]byte, error)
 
-// Server responds to requests from other nodes. Each method has slots of its own, so that nothing can starve an owner lease
-// renewal. The server rejects a request at once if it gets no slot. It is safe for concurrent use.
+// Server responds to requests from other nodes. Each method has slots of its own, so that nothing can starve an owner
+// lease's renewal. The server rejects a request at once if it gets no slot. It is safe for concurrent use.
 type Server struct {
 	ctx     context.Context
 	node    string

@@ -18,7 +18,7 @@ func TestANodeCanClaimOnlyVoterIDsOfItsOwnName(t *testing.T) {
 }
 
 // A caller may retry a request that was not started, so any doubt must count as started.
-func TestACallerTakesOnlyARejectionForProofThatNothingWasDone(t *testing.T) {
+func TestACallerTakesOnlyARejectionAsProofThatNothingWasDone(t *testing.T) {
 	started := func(a response) bool {
 		_, err := a.result("n2", "test")
 		var failed *CallError

@@ -17,5 +17,5 @@
 //	the log ends before the state or a snapshot           coverEnd
 //	this node or a peer remembers a longer log            CompareEnd
 //
-// The only voter of a cluster does not start instead, because no other node could send it the entries.
+// If the node is the only voter of its cluster, it fails to start instead, because no other node could send it the entries.
 package replica

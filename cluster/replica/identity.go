@@ -114,7 +114,8 @@ func (f *IdentityFile) Update(change func(*Identity)) error {
 // ClusterID returns the id of the node's cluster, or zero if it has none yet.
 func (r *Replica) ClusterID() uid.ID { return r.Identity.Get().ClusterID }
 
-// Bootstrap makes a new cluster of the given voter ids. The identity is durable before the first entry, which may be written again after a crash.
+// Bootstrap makes a new cluster of the given voter ids. The identity is durable before the first entry, which may be
+// written again after a crash.
 func (r *Replica) Bootstrap(members []string) error {
 	id := uid.New()
 	r.Logger.Info("making a new cluster", "cluster_id", id.String(), "members", members)

@@ -16,7 +16,7 @@ func (a *app) clusterDedupBound() *cobra.Command {
 	c := &cobra.Command{
 		Use: "dedup-bound SIZE", Short: "Limit the memory for producer ids on each node",
 		Long: `Limit the memory for the producer ids of all channels, for example to 2GiB. The limit applies to every node.
-At the limit, a channel with dedup.on_full: shorten forgets its oldest ids early, and one with reject responds with 429.
+At the limit, a channel with dedup.on_full: shorten forgets its oldest ids early. With on_full: reject, new ids get 429.
 
 "cluster status" shows the limit and the usage. "channel show" shows a channel's effective dedup window.
 Required role: operator or admin.`,

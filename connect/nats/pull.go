@@ -95,5 +95,5 @@ func endOfRequest(report nats.Header, empty bool) error {
 	case full || status == "408" || description == "Batch Completed":
 		return nil
 	}
-	return fmt.Errorf("the consumer returns %s %s", status, description)
+	return fmt.Errorf("the consumer responded with %s %s", status, description)
 }

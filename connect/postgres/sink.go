@@ -134,7 +134,7 @@ type rejection struct {
 	class plugin.Class
 }
 
-// blameEvents makes a rejection of an error that the server raises for a row.
+// blameEvents turns an error that the server raises for a row into a rejection.
 func blameEvents(err error) error {
 	if hasState(err, stateBadData, stateConstraint, stateOverLimit, stateRaised) {
 		return rejection{err, plugin.ClassPermanent}

@@ -8,8 +8,8 @@ import (
 // pacer finds the request rate that a destination accepts. Here 429 also stands for any other response with Retry-After.
 //
 // A 429 starts a measurement. If a large share of the responses are 429s, the rate drops to just below
-// the accepted rate. Under a limit on the whole destination that ends the 429s, and the rate stays for
-// paceRest. 429s that continue concern some events only, so the rate rises again.
+// the accepted rate. Under a limit on the whole destination this ends the 429s, and the rate stays for
+// paceRest. If the 429s continue, they concern only some events, so the rate rises again.
 //
 // Near a known limit the rate rises in small steps, and a few 429s suffice to lower it. A large step would
 // stop an emitter with few keys, because each 429 throttles one of them.

@@ -67,7 +67,7 @@ func NewBudget(n int) *Budget {
 func (b *Budget) Waited() time.Duration { return time.Duration(b.waited.Load()) }
 
 // take waits for the turn of an address, and then until the budget has cost. New connections take turns apart from
-// the old ones of their address, because a proxy gives unauthenticated callers and honest callers the same address.
+// the old ones of their address, because a proxy gives a flood and honest callers the same address.
 func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time.Duration) error {
 	turns, owner := b.queueOf(address), address
 	if isNew {

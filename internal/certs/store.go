@@ -10,7 +10,7 @@ import (
 type Files struct {
 	Cert, Key string // the node's certificate, followed by any intermediates, and its key
 	CA        string // the CAs of nodes and clients; optional if only HTTP uses TLS
-	ClientCA  string // optional; more CAs for HTTP clients, which cannot verify a node
+	ClientCA  string // optional; more CAs for HTTP clients, whose certificates never identify a node
 
 	HTTPCert, HTTPKey string // optional; the HTTP port presents them instead of Cert and Key
 }

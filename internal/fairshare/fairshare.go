@@ -5,7 +5,7 @@
 // In the reserve's first half, an owner may hold as much as stays free. In its second half, it may hold an eighth of that.
 // So the largest owner is rejected first, and each further greedy owner takes at most a ninth of the rest.
 //
-// The package keeps no state. The user of this package counts who holds what.
+// The package keeps no state. Its caller counts who holds what.
 package fairshare
 
 // Use is the state of a resource as one owner sees it. All amounts have the resource's own unit.

@@ -10,7 +10,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// listing is one look at the dead letters that succeeded.
+// listing is one successful read of the dead letters.
 type listing struct {
 	from, to int64
 	fresh    []history.Seen

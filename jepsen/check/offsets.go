@@ -13,7 +13,7 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// linearizableBound limits the search for one partition; past it the response is UNKNOWN.
+// linearizableBound limits the search for one partition; past it the result is UNKNOWN.
 const linearizableBound = 5 * time.Second
 
 // checkOffsets: per (source, partition) the records are 1, 2, 3, … without gap or duplicate, and reach at least

@@ -41,7 +41,7 @@ func TestOnlyACompleteSuccessResponseCountsAsDone(t *testing.T) {
 	}
 }
 
-func TestARejectedConnectionHasCertainlyDoneNothing(t *testing.T) {
+func TestARefusedConnectionHasCertainlyDoneNothing(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	server.Close()
 	a := New("n1", server.URL, time.Second).Do(context.Background(), "POST", "/x", nil, "", nil)

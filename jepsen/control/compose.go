@@ -249,8 +249,8 @@ func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 	return started, errors.Join(errs...)
 }
 
-// silent confirms from outside that the node does not respond: within a second no response came, not even an
-// unready one.
+// silent confirms from outside that the node does not respond: nothing came back within a second, not even
+// "not ready".
 func (n *Container) silent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -71,8 +71,8 @@ func (v *Volume) disk(ctx context.Context) error {
 
 // attach gives the image a loop device, and gives back the one it had. The kernel keeps that for as long as somebody uses it.
 //
-// The device writes around the page cache of the machine: behind it an fsync of one node would wait for what others have written. An image in
-// memory has none to go around.
+// The device writes around the page cache of the machine: behind it an fsync of one node would wait for what others have
+// written. An image in memory has none to go around.
 func (v *Volume) attach(ctx context.Context) error {
 	out, err := tool(ctx, "losetup", "--find", "--show", "--direct-io=on", v.image)
 	if err != nil {

@@ -32,11 +32,12 @@ var WallClocks = sync.OnceValue(func() error {
 	return nil
 })
 
-// WallClock is the wall clock of one process at a time: the machine's plus an offset. The offset outlives the process, so that a node that is
-// started again finds its clock as the last process left it, as on a machine of its own. Monotonic time is the machine's, always.
+// WallClock is the wall clock of one process at a time: the machine's plus an offset. The offset outlives the process, so
+// that a node that is started again finds its clock as the last process left it, as on a machine of its own. Monotonic
+// time is the machine's, always.
 //
-// A static Go program reads the time through the vDSO, past every library that could be preloaded. So the process is stopped at its exec, and
-// clock_gettime in its own copy of the vDSO is replaced. Safe for concurrent use.
+// A static Go program reads the time through the vDSO, past every library that could be preloaded. So the process is
+// stopped at its exec, and clock_gettime in its own copy of the vDSO is replaced. Safe for concurrent use.
 type WallClock struct {
 	binary string
 

@@ -61,7 +61,7 @@ func cutAll(ctx context.Context, a *Action, nodes []*control.Node, flag uint32) 
 }
 
 // powerFresh cuts the power of all a moment after all was synced. A node that acknowledges before its fsync
-// loses nothing visible by a cut at any time: a log that ends below its own mark does not start. This
+// loses nothing visible by a cut at any time: a node whose log ends below its own mark does not start. This
 // leaves the marks behind.
 func powerFresh(ctx context.Context, a *Action) error {
 	a.Hold = min(a.Hold, time.Second)

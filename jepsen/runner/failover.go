@@ -16,7 +16,7 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// extraRounds limits the retries for rounds whose victim turned out not to be the leader.
+// extraRounds limits the rounds that replace those whose victim turned out not to be the leader.
 const extraRounds = 5
 
 // steadyBytes is a node's disk size for ten minutes of full load: some 2 GiB of log and 1 GiB of state on two

@@ -27,7 +27,7 @@ func (r *run) liveness(ctx context.Context) {
 			return nil
 		})
 	})
-	writes := len(r.channels()) > 0 && r.o.Writers > 0 // else nobody asks for a response, and the run is INVALID, not the cluster at fault
+	writes := len(r.channels()) > 0 && r.o.Writers > 0 // otherwise nobody sends a request, and the run is INVALID, not the cluster at fault
 	if writes {
 		before := r.clock.Now()
 		r.within(ctx, "next ack", boundAck, func(ctx context.Context) error {

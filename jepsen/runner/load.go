@@ -110,7 +110,7 @@ func expect(o Options, windows []nemesis.Window) check.Expect {
 	return e
 }
 
-// outlives reports whether a run takes longer than its channels keep what is resolved, with space for all that
+// outlives reports whether a run takes longer than its channels keep what is resolved, with a margin for all that
 // comes after the faults.
 func outlives(o Options) bool {
 	keep, err := time.ParseDuration(o.Keep)

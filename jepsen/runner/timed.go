@@ -13,7 +13,7 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// minWindow leaves space for what its end may be off by.
+// minWindow leaves a margin for the uncertainty of the window's end.
 const minWindow = 10 * time.Second
 
 // OwnClocks reports whether the nodes of such a run need wall clocks of their own.

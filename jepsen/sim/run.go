@@ -26,7 +26,7 @@ import (
 // The times in which a cluster must be back after the last fault has ended.
 const (
 	healthyWithin = time.Minute
-	// resolvedWithin has space for the longest backoff, twice, because a parked event may hold back another.
+	// resolvedWithin allows for the longest backoff, twice, because a parked event may hold back another.
 	resolvedWithin = 15 * time.Minute
 )
 

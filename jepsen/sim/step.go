@@ -159,7 +159,7 @@ func (a *action) lasting(ends ...func()) {
 	}
 }
 
-// until retries try until it succeeds. It reports a violation if the step's patience ends first.
+// until calls try until it succeeds. It reports a violation if the step's patience ends first.
 func (a *action) until(what string, try func(context.Context) error) bool {
 	err := poll(a.ctx, try)
 	if err != nil {

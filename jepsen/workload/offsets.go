@@ -52,7 +52,7 @@ func (w *OffsetWriter) Run(stop, last context.Context) error {
 	return w.rec.out.Close()
 }
 
-// onePartition is false when a commit and the question what became of it found no response before last was done.
+// onePartition returns false if neither a commit nor the query for its outcome got a response before last was done.
 func (w *OffsetWriter) onePartition(stop, last context.Context) bool {
 	var at uint64 // records committed, as far as is known
 	for range opsPerPartition {

@@ -73,7 +73,7 @@ func (r route) channelOf(q *http.Request) string {
 	return ""
 }
 
-// reject responds to a request that authorize rejected. Only known callers leave an audit record, because anyone
+// reject responds to a request that has failed authorize. Only known callers leave an audit record, because anyone
 // else could flood the trail.
 func (a *API) reject(w http.ResponseWriter, q *http.Request, r route, actor access.Actor, err error) {
 	closeUnread(w, q)

@@ -28,7 +28,7 @@ const (
 	maxOutlineBytes = 8 << 20
 )
 
-// pluginChecker tries the plugins of a spec in short-lived processes. Its responses have the plugins' own words,
+// pluginChecker tries the plugins of a spec in short-lived processes. Its results have the plugins' own words,
 // because only admins get them, and no event is involved. It is safe for concurrent use.
 type pluginChecker struct {
 	host  *pluginhost.Host

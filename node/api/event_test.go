@@ -78,7 +78,7 @@ func TestACarriedEventHasItsPositionAndADeletedOneIsGone(t *testing.T) {
 	})
 }
 
-func TestAnEventByPositionRespondsSoonAndGuessesNoOutcome(t *testing.T) {
+func TestALookupByPositionReturnsSoonAndGuessesNoOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, em := hooked(t, nil)
 		at := event.Position{Index: s.Send("orders", "a").Index}

@@ -36,7 +36,7 @@ const reasonQuota = "quota"
 // unknownChannel is the label for a producer's request to a channel that does not exist. It is not a valid name.
 const unknownChannel = "(unknown)"
 
-// noteRejection counts the problem with which the request got a response, if any. It logs the rejections of a channel, so
+// noteRejection counts the problem in the request's response, if any. It logs the rejections of a channel, so
 // that an operator can find the sender. The log gets no detail, because a detail may quote the payload.
 func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *caller) {
 	recorder := recorderOf(w)

@@ -27,7 +27,7 @@ func (u *unreadResponses) add(caller string, bytes int64) {
 	}
 }
 
-// admits always has capacity for a caller who holds nothing, because the others may have overshot the limit.
+// admits always returns true for a caller who holds nothing, because the others may have overshot the limit.
 func (u *unreadResponses) admits(caller string, limit int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -124,7 +124,7 @@ func recordsOf(t *testing.T, path string) []string {
 	return recordsIn(lines)
 }
 
-func TestTheMirrorRedeliversNothingAfterALateOutcomeWithOrWithoutRestarts(t *testing.T) {
+func TestTheMirrorDuplicatesNothingAfterALateOutcomeWithOrWithoutRestarts(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		b, path := testbed.New(t), filepath.Join(t.TempDir(), "audit.jsonl")
 		m := mirrorOf(b, path)

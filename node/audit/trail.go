@@ -81,7 +81,7 @@ func (t *Trail) Do(ctx context.Context, action Action, do func(intent [16]byte) 
 	return nil
 }
 
-// Reject records an action that was rejected before it started. Duplicate rejections share one record with their count.
+// Reject records an action that was rejected before it started. Repeated rejections share one record with their count.
 func (t *Trail) Reject(ctx context.Context, action Action, why string) {
 	record, skipped := t.rejections.record(action.Actor, action.Name, time.Now())
 	if !record {

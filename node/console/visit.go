@@ -241,5 +241,5 @@ func (a *attachment) Write(p []byte) (int, error) {
 	return a.w.Write(p)
 }
 
-// errNoSuchAction responds to an address that no page of the console offers.
+// errNoSuchAction is the error for an address that no page of the console offers.
 var errNoSuchAction = rejection(http.StatusBadRequest, "The console has no such action.")

@@ -30,7 +30,7 @@ func (v *view) queueFindings(e *emitter) (all []apitype.Finding) {
 	if q.Often > 0 {
 		all = append(all, oftenReceived.of(apitype.Warning, apitype.Finding{
 			Title: e.String() + " has " + words.Count(q.Often, "event") + " with 100 receives or more",
-			Cause: "The workers fail, or take longer than the lease", Consequence: "The workers retry this work again and again.",
+			Cause: "The workers fail, or take longer than the lease", Consequence: "The workers do the same work again and again.",
 			Remedy:  "Fix the workers, lengthen the lease, or limit the receives with a redrive policy or retry.max_attempts.",
 			Command: "penstock explain " + v.deps.Machine.MessageID(q.Example),
 		}))

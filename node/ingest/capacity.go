@@ -10,7 +10,7 @@ import (
 )
 
 // checkCapacity rejects events when the disk or the log is nearly full, to leave space for outcomes and Raft's entries.
-// It also rejects them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has its
+// It also rejects them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has reached its
 // quota of the log. Only the quota counts requests in flight; they can overshoot the other limits.
 func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand) error {
 	const hope = "deliveries continue and will free space"

@@ -9,7 +9,7 @@ import (
 
 // inFlight counts the bytes that this node has proposed for producers, until their results arrive.
 type inFlight struct {
-	// mu also covers the check for capacity, so that two requests cannot get the same capacity.
+	// mu also covers the capacity check, so that two requests cannot reserve the same free space.
 	mu        sync.Mutex
 	all       int64
 	byChannel map[uint64]int64

@@ -3,7 +3,7 @@
 // The log has no index for these, so a search scans it backwards. Each call scans for a short time, and returns a page
 // with the position at which the next call goes on. The node keeps nothing between two calls.
 //
-// The package changes nothing and knows no HTTP. It reads this node's state, so a caller that needs a current response
+// The package changes nothing and knows no HTTP. It reads this node's state, so a caller that needs a current result
 // catches up first. A scan shares the CPU through package cores, and evaluates filters on the worker of the searches. It
 // never waits for one of the two while it keeps the other.
 package search

@@ -18,7 +18,7 @@ type Engine interface {
 
 // Directory finds and changes queues. It rejects a caller without the role.
 type Directory interface {
-	// Queue finds a queue for a use. It responds with NoQueue only after a linearizable read.
+	// Queue finds a queue for a use. It returns NoQueue only after a linearizable read.
 	Queue(ctx context.Context, name string, use Use) (Queue, error)
 	// Queues returns all that the caller may describe.
 	Queues(ctx context.Context) ([]Queue, error)

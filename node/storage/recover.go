@@ -152,8 +152,8 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 	return nil
 }
 
-// owedByMark is how far the log's mark says that it reached. It means nothing beside a log that no damage shortened: a crash while entries were
-// taken back leaves it above the end, too.
+// owedByMark is how far the log's mark says that it reached. It means nothing beside a log that no damage shortened: a
+// crash while entries were taken back leaves it above the end, too.
 func owedByMark(l *wal.Log) uint64 {
 	r := l.Recovery()
 	if !r.Short && len(r.Damaged) == 0 {

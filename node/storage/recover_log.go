@@ -28,10 +28,10 @@ const (
 // copied bounds the bytes of entries that are written at once when a log is rewritten.
 const copied = 4 << 20
 
-// RewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry stands where one was lost
-// (logread.LostEntry). A hole would be waited for for ever, since no other node has it: this node would never hold every payload, so own no
-// emitter, and no new node would get past it. The state has what the lost entries did, and a snapshot of it is made (rescue.Recover): they are
-// never applied again, here or elsewhere.
+// RewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry
+// stands where one was lost (logread.LostEntry). A hole would be waited for for ever, since no other node has it: this
+// node would never hold every payload, so own no emitter, and no new node would get past it. The state has what the lost
+// entries did, and a snapshot of it is made (rescue.Recover): they are never applied again, here or elsewhere.
 func (s *Storage) RewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
 	fresh := s.Dir.Join(newLogDir)
 	if err := vfs.RemoveAll(s.Dir.FS, fresh); err != nil {
@@ -89,8 +89,8 @@ func finishLogSwap(dir datadir.Dir, log *slog.Logger) error {
 	return dir.Rename(newLogDir, logDir)
 }
 
-// lostTerms gives the terms that are known of entries that are lost: a record whose header is good has its own, and a state names that of the
-// entry it ends with. Both are told to other nodes, so the log must say the same.
+// lostTerms gives the terms that are known of entries that are lost: a record whose header is good has its own, and a
+// state names that of the entry it ends with. Both are told to other nodes, so the log must say the same.
 func lostTerms(damage []wal.Damage, states map[uint64]uint64) map[uint64]uint64 {
 	terms := maps.Clone(states)
 	if terms == nil {

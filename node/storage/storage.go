@@ -130,7 +130,7 @@ func (s *Storage) walConfig() wal.Config {
 	}
 }
 
-// openWAL opens the log even if it is damaged. The cluster repairs it before Raft starts, or fails to start.
+// openWAL opens the log even if it is damaged. The cluster repairs it before Raft starts, or else the start fails.
 func (s *Storage) openWAL(reserveBytes int64, markLost func(error) error, metrics prometheus.Registerer) (err error) {
 	if err := finishLogSwap(s.Dir, s.log); err != nil {
 		return err

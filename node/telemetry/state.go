@@ -35,7 +35,7 @@ func newStateMetrics(m *fsm.Machine) *stateMetrics {
 		window:     desc("dedup_window_seconds", "Effective dedup window: duplicates within this time are recognised.", "channel"),
 		declared:   desc("dedup_declared_window_seconds", "Dedup window declared in the spec.", "channel"),
 		full: desc("dedup_full_ratio",
-			"Used fraction of the channel's capacity for ids, 0 to 1. At 1 a channel with on_full: reject rejects new ids.", "channel"),
+			"Used fraction of the channel's capacity for ids, 0 to 1. At 1 a channel with on_full: reject accepts no new ids.", "channel"),
 		pending: desc("pending_deliveries", "Unresolved deliveries, in the replicated state.", "channel", "emitter"),
 		dead:    desc("dead_deliveries", "Open dead letters, in the replicated state.", "channel", "emitter"),
 		poison:  desc("poison_deliveries", "Open poison records, in the replicated state.", "channel", "emitter"),

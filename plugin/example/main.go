@@ -95,7 +95,7 @@ func (s *source) Ack(context.Context, *plugin.AckRequest) error   { return nil }
 func (s *source) Cleanup(context.Context, *plugin.Instance) error { return nil }
 func (s *source) Close() error                                    { return s.file.Close() }
 
-// sink is exact, because a duplicate writes the same bytes under the same name.
+// sink is exact, because a duplicate delivery writes the same bytes under the same name.
 type sink struct {
 	plugin.NoSchema
 	config

@@ -1,5 +1,6 @@
-// Command destination is the webhook receiver of package internal/testkit/destination as a process of its own: it listens, prints its
-// address, and follows the scripts that PUT /control/NAME gives it. It promises nothing but that, and keeps nothing on disk.
+// Command destination is the webhook receiver of package internal/testkit/destination as a process of its own: it
+// listens, prints its address, and follows the scripts that PUT /control/NAME gives it. It promises nothing but that,
+// and keeps nothing on disk.
 package main
 
 import (

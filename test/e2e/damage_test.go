@@ -157,9 +157,8 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 	}
 }
 
-// Between each request and its 200, strace must see at least two of three nodes
-// complete an fdatasync of the log. The jepsen nemeses power-all and power-some cover the first half: all nodes lose
-// their unsynced data at once.
+// Between each request and its 200, strace must see at least two of three nodes complete an fdatasync of the log. The
+// jepsen nemeses power-all and power-some cover the other half of the promise: all nodes lose their unsynced data at once.
 func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 	t.Parallel()
 	requireStrace(t)

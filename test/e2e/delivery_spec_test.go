@@ -104,8 +104,8 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	})
 }
 
-// At max_bytes the node discards the oldest dead letters, and audits each discard. The gauge agrees
-// with du, and an operator can free space by removing a file.
+// At max_bytes the node discards the oldest dead letters, and audits each discard. The gauge agrees with du, and an
+// operator can free space by removing a file.
 func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest", "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}})

@@ -20,10 +20,10 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// A node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes
-// snapshots under load. Each start is ready in time, and no acknowledged event is lost. Equal state hashes show that no
-// node applied an entry twice. Only deliveries in flight at a kill may arrive twice. Finally the test deletes a node's oldest
-// segment, and the node fetches it from its peers.
+// A node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes snapshots under load.
+// Each start is ready in time, and no acknowledged event is lost. Equal state hashes show that no node applied an entry
+// twice. Only deliveries in flight at a kill may arrive twice. Finally the test deletes a node's oldest segment, and the
+// node fetches it from its peers.
 func TestNodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	systems.Only(t)
 	rounds := scale(t, 200, 8)
@@ -118,8 +118,8 @@ func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 	}
 }
 
-// With 2 GiB pending (scaled without PENSTOCK_FULL=1) a node
-// is ready within 60 s of a restart and under 512 MiB, and takes events while the backlog drains.
+// With 2 GiB pending (scaled without PENSTOCK_FULL=1) a node is ready within 60 s of a restart and under 512 MiB, and
+// takes events while the backlog drains.
 func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 2048, 64) * mib
@@ -166,9 +166,9 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	require.Less(t, most, int64(512*mib))
 }
 
-// A burst at ten times the normal rate fills the state file with keys that later expire. It lasts
-// 10 minutes (scaled without PENSTOCK_FULL=1). Within ten minutes, the p99 of ingest is back within 1.5 times its old
-// value. A second burst reuses the space in the file. fsm/checkpoint tests the writes of a checkpoint.
+// A burst at ten times the normal rate fills the state file with keys that later expire. It lasts 10 minutes (scaled
+// without PENSTOCK_FULL=1). Within ten minutes, the p99 of ingest is back within 1.5 times its old value. A second burst
+// reuses the space in the file. fsm/checkpoint tests the writes of a checkpoint.
 func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	systems.Only(t)
 	burst := time.Duration(scale(t, 600, 5)) * time.Second

@@ -91,7 +91,7 @@ func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error)
 	return moved, err
 }
 
-// retry sends and retries a request that uploads size bytes.
+// retry sends a request that uploads size bytes, and sends it again after a failure.
 func (b *Bucket) retry(ctx context.Context, method, key string, size int, try attempt) error {
 	perSecond := uploadRate
 	for pause, timeout := firstPause, firstTimeout; ctx.Err() == nil; pause, timeout = min(2*pause, longestPause), laterTimeout {

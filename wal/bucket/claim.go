@@ -12,7 +12,7 @@ import (
 
 const (
 	pollEvery = 250 * time.Millisecond
-	// longestRound limits one poll's part of the active node's silence. A slow poll suggests an outage of the bucket,
+	// longestRound limits how much one poll adds to the active node's silence. A slow poll suggests an outage of the bucket,
 	// and then the active node could not write either.
 	longestRound = time.Second
 )

@@ -324,7 +324,7 @@ func (f *Feed) offset(ctx context.Context, partition string) (o apitype.SourceOf
 	return o, ok, err
 }
 
-// retry calls until it works, fails for good, or RetryFor is over.
+// retry makes a call until it succeeds or fails for good, or until RetryFor is over.
 func (f *Feed) retry(ctx context.Context, call func() error) error {
 	var retries uint64
 	return client.Retry{For: f.cfg.RetryFor, Waiting: f.cfg.Waiting}.Do(ctx, func() error {

@@ -24,7 +24,7 @@ type Receiver struct {
 // receiveWithin bounds how long a connection may be silent.
 const receiveWithin = 5 * time.Minute
 
-// Serve responds on l until it is closed.
+// Serve handles requests on l until it is closed.
 func (r *Receiver) Serve(l net.Listener) error {
 	r.mu.Lock()
 	r.conns = map[net.Conn]struct{}{}

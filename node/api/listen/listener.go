@@ -114,7 +114,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 }
 
 // capacity waits until another connection fits, and returns false if the listener was closed. Only Accept adds
-// connections, so the capacity cannot be taken meanwhile.
+// connections, so nothing can take the free slot meanwhile.
 func (l *Listener) capacity() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

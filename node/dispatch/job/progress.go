@@ -69,7 +69,7 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 	}
 }
 
-// commit proposes the same command until it has a response or ctx ends.
+// commit proposes the same command until it has a result or ctx ends.
 func (p *progress) commit(ctx context.Context) error {
 	if p.cmd.Next == p.cmd.From {
 		return nil

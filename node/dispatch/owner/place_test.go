@@ -76,7 +76,7 @@ func TestEmittersOfASilentOwnerMoveAndOnlyThose(t *testing.T) {
 	require.Zero(t, loads(es)["a"])
 }
 
-func TestReturningNodeGetsItsPartOneMoveAtATime(t *testing.T) {
+func TestReturningNodeGetsItsShareOfEmittersOneMoveAtATime(t *testing.T) {
 	es := emitters(9)
 	placeUntilStable(t, es, live("a", "b"))
 	require.Len(t, place(es, live("a", "b", "c")), 1)

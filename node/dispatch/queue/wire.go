@@ -23,7 +23,7 @@ const (
 
 var errMalformed = errors.New("malformed response of the queue's owner")
 
-// result has the results of all methods.
+// result holds what any of the methods returns.
 type result struct {
 	Settled []emit.Settled `json:"settled,omitempty"`
 	Counts  Counts         `json:"counts,omitzero"`

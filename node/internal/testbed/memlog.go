@@ -35,7 +35,7 @@ func (l *MemLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// Stats means that there is space.
+// Stats describes a log with free space.
 func (l *MemLog) Stats() wal.Stats { return wal.Stats{MaxBytes: logBytes} }
 
 // logBytes is the limit of every log of a Bed.

@@ -72,7 +72,7 @@ func (e *Entry) eventsOf(channelIndex uint64, wanted func(event.Position) bool) 
 
 // skip returns an index from lowest on, such that no wanted event lies between it and e. The state knows when the
 // channel's previous stretch ended, but not where. So skip bisects the log by its stamps. Any entry with a later stamp
-// is a safe response, so a failed read only shortens the jump.
+// is a safe result, so a failed read only shortens the jump.
 func (r *Reader) skip(ctx context.Context, in Range, e *Entry, lowest uint64) uint64 {
 	stretch, ok := r.state.StretchAt(in.ChannelIndex, e.Index-1, in.Until)
 	if !ok {

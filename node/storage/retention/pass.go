@@ -24,8 +24,8 @@ func passFrom(s wal.Stats) int64 {
 }
 
 // passMayFree reports whether another pass could free anything. The last one left only the backlog, and what was written
-// since it began. Growth alone is not enough to ask for, because the last free space rejects a channel that has written an
-// eighth of what is free, and then the log no longer grows.
+// since it began. Growth alone is not enough to ask for, because the rule for the last free space rejects a channel that
+// has written an eighth of what is free, and then the log no longer grows.
 func (k *LogKeeper) passMayFree(s wal.Stats, floor uint64) bool {
 	limit, written := int64(capacity(s)), int64(0)
 	if k.Log.SizeFrom(k.passDone+1) >= limit/64 {

@@ -184,7 +184,7 @@ func (k *LogKeeper) short(s wal.Stats) bool {
 func (k *LogKeeper) hurried(s wal.Stats) bool { return tight(s) || k.inReserve(s, s.MaxBytes/16) }
 
 // inReserve reports whether a log with a large backlog reaches that deep into its reserve. With few segments, this
-// rejects the backlog and begins a pass well below 3/4 of the log, so the freeing must begin there too.
+// rejects the backlog's channel and begins a pass well below 3/4 of the log, so the freeing must begin there too.
 func (k *LogKeeper) inReserve(s wal.Stats, depth int64) bool {
 	limit := s.MaxBytes
 	if limit == 0 || s.RetainedBytes < limit-reserve(s)+depth {

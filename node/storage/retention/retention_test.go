@@ -262,7 +262,7 @@ func TestCarryIsSkippedWhenItFreesTooLittle(t *testing.T) {
 }
 
 // Carrying is limited per second. The remainder waits for the next second.
-func TestCarryKeepsToItsQuota(t *testing.T) {
+func TestCarryKeepsToItsRateLimit(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
 	b.Put(channel("stuck", 1, 1))

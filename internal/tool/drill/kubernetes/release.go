@@ -130,7 +130,7 @@ func secret(name, secretType string, files map[string][]byte) any {
 	}
 }
 
-// Remove deletes the namespace. It rejects one that Install did not create.
+// Remove deletes the namespace. It fails if Install did not create it.
 func (r *Release) Remove(ctx context.Context) error {
 	if !r.created {
 		return errors.New("the drill did not create namespace " + r.Namespace)

@@ -17,7 +17,7 @@ const (
 
 var forwarding = regexp.MustCompile(`Forwarding from (127\.0\.0\.1:\d+) `)
 
-// tunnels keeps one kubectl port-forward for each pod. kubectl exits when the pod rejects a connection or ends, so a
+// tunnels keeps one kubectl port-forward for each pod. kubectl exits when the pod refuses a connection or ends, so a
 // tunnel is started again on demand. It can also hang without exiting, which only its user can notice.
 type tunnels struct {
 	mu    sync.Mutex
