@@ -27,8 +27,8 @@ type replayGroup struct {
 	undelivered string // describes its first letter that stays open
 }
 
-// errResponded is the obstacle of a group whose letters have their statuses already.
-var errResponded = errors.New("not sent")
+// errStatusesSet is the obstacle of a group whose letters have their statuses already.
+var errStatusesSet = errors.New("not sent")
 
 func (g *replayGroup) seqs() []uint64 {
 	seqs := make([]uint64, len(g.letters))
@@ -90,7 +90,7 @@ func (g *replayGroup) send(ctx context.Context, turn *Turn) error {
 	_, throttled := errors.AsType[keyThrottled](err)
 	_, later := errors.AsType[noPermit](err)
 	switch {
-	case err == nil, later, throttled, errors.Is(err, errResponded):
+	case err == nil, later, throttled, errors.Is(err, errStatusesSet):
 	case errors.Is(err, errCutOff):
 		g.deps.Letters.Over(g.claim, g.seqs())
 		g.all(ReplayUnknown, "interrupted; look up the id for the result")
@@ -108,7 +108,7 @@ func (g *replayGroup) Ready() error {
 	if g.to.Paused != nil {
 		if name := g.to.Paused(); name != "" {
 			g.all(ReplayForbidden, PausedDetail(name))
-			return errResponded
+			return errStatusesSet
 		}
 	}
 	if !g.filtered {
@@ -118,7 +118,7 @@ func (g *replayGroup) Ready() error {
 		return err
 	}
 	g.finish(Result{OK: true})
-	return errResponded
+	return errStatusesSet
 }
 
 // Reserve implements Supplier.
@@ -181,7 +181,7 @@ func (g *replayGroup) claimAll() error {
 		}
 		g.respond(s)
 	}
-	return errResponded
+	return errStatusesSet
 }
 
 func (g *replayGroup) release(seqs []uint64) {

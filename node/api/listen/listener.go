@@ -99,7 +99,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if l.accepted.Add(1)%acceptBatch == 0 {
 			runtime.Gosched()
 		}
-		if !l.capacity() {
+		if !l.waitForSlot() {
 			return nil, net.ErrClosed
 		}
 		c, err := l.Listener.Accept()
@@ -113,9 +113,9 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// capacity waits until another connection fits, and returns false if the listener was closed. Only Accept adds
+// waitForSlot waits until another connection fits, and returns false if the listener was closed. Only Accept adds
 // connections, so nothing can take the free slot meanwhile.
-func (l *Listener) capacity() bool {
+func (l *Listener) waitForSlot() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for !l.mu.closed && l.mu.open >= l.mu.limits.Served+l.mu.limits.Crowded+l.mu.limits.Local && l.victimLocked() == nil {
