@@ -49,7 +49,7 @@ The cluster gets a new id, so the other nodes must join again, with new ids and 
 	}
 	c.Flags().StringVar(&file, "config", a.getenv("PENSTOCK_CONFIG"), "YAML file of the node (or $PENSTOCK_CONFIG)")
 	c.Flags().BoolVar(&yes, "yes", false, "apply the plan")
-	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no released version can read; it and all later entries are dropped")
+	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no available version can read; it and all later entries are dropped")
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the report and the audit trail")
 	return c
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) emitterCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "emitter", Short: "Show, test, retry, pause and resume emitters"})
+	c := group(&cobra.Command{Use: "emitter", Short: "Show, test, retry, pause and resume emitters, and purge queues"})
 	paused := flagOf{kind: "emitter", name: "paused", done: "done", set: (*client.Client).PauseEmitter, all: emitterNames}
 	c.AddCommand(a.emitterList(), a.emitterShow(), a.emitterTest(), a.emitterRetry(), a.emitterPurge(),
 		paused.command(a, "pause", "Pause an emitter, or all of a channel; their deliveries stay pending", true),

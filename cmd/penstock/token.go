@@ -70,7 +70,7 @@ file of --write, unless --secret-ref names the place where the nodes will find i
 	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "role to grant, such as viewer, producer:orders or 'producer:orders source=erp/*'; may be given several times")
 	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "role to deny even if --allow grants it; may be given several times")
 	c.Flags().Int64Var(&e.Quota.Events, "quota-events", 0, "events per second that each node accepts from this token; 0: no limit")
-	c.Flags().TextVar(&e.Quota.Bytes, "quota-bytes", e.Quota.Bytes, "the same for the `size` of the events, as 10MiB")
+	c.Flags().TextVar(&e.Quota.Bytes, "quota-bytes", e.Quota.Bytes, "`size` of the events that each node accepts per second from this token, such as 10MiB; 0B: no limit")
 	c.Flags().BoolVar(&accessKey, "access-key", false, "generate an access key for the SQS port (requires --write)")
 	c.Flags().StringVar(&e.AccessKey.Secret, "secret-ref", "", "where the nodes read the access key's secret: '${file:PATH}' or '${env:NAME}'")
 	c.Flags().StringVar(&write, "write", "", "write the token to this new file (mode 0600) instead of printing it")
