@@ -128,7 +128,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryFixesIt(t *testing.T) {
 		f := in.onlyFinding("destination-down")
 		require.Regexp(t, `^orders/billing has been down for [23] minutes$`, f.Title)
 		require.Equal(t, "The last attempt failed: 502 Bad Gateway “no upstream”.", f.Cause)
-		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\. At this rate the capacity lasts for `, f.Consequence)
+		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\. At this rate the space lasts for `, f.Consequence)
 		require.Equal(t, "penstock emitter retry orders/billing", f.Command)
 
 		e := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing", "")

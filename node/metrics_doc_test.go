@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"penstock/node/api/listen"
 	"penstock/wal/bucket"
 )
 
@@ -28,6 +29,7 @@ func metricsOf(t *testing.T) []described {
 	n, err := open(t.Context(), cfg, quiet(t).withDefaults(cfg))
 	require.NoError(t, err)
 	bucket.NewMetrics(n.registry)
+	n.registry.MustRegister(listen.Limit(nil, listen.Limits{}).Metric()) // Run registers it, with the HTTP port
 	descs := make(chan *prometheus.Desc)
 	go func() { n.registry.Describe(descs); close(descs) }()
 	byName := map[string]described{}

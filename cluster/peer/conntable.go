@@ -4,7 +4,7 @@ import (
 	"net"
 	"slices"
 
-	"penstock/internal/anonymous"
+	"penstock/internal/unauthenticated"
 )
 
 const (
@@ -35,7 +35,7 @@ func newConnTable() *connTable {
 // add registers a new connection. If too many are in their handshake, it closes the oldest one from the
 // busiest address. Real peers finish quickly, and one address cannot crowd out the others.
 func (p *connTable) add(conn net.Conn) *inbound {
-	n := &inbound{conn: conn, source: anonymous.Address(conn.RemoteAddr().String())}
+	n := &inbound{conn: conn, source: unauthenticated.Address(conn.RemoteAddr().String())}
 	p.pending = append(p.pending, n)
 	p.sources[n.source]++
 	if len(p.pending) > maxHandshakes {

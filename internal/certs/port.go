@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/anonymous"
 	"penstock/internal/semaphore"
+	"penstock/internal/unauthenticated"
 )
 
 // Mode says whether a port uses TLS.
@@ -117,7 +117,7 @@ func (p *Port) accept(in *incoming, cfg *tls.Config, deadline time.Time) (net.Co
 	}
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	in.budget = &budget{ctx: ctx, cpu: p.cpu, source: anonymous.Address(in.RemoteAddr().String()), bytes: maxHandshakeBytes}
+	in.budget = &budget{ctx: ctx, cpu: p.cpu, source: unauthenticated.Address(in.RemoteAddr().String()), bytes: maxHandshakeBytes}
 	secure := tls.Server(in, cfg)
 	err := secure.Handshake()
 	in.budget.release()

@@ -137,10 +137,10 @@ func checkAudit(in Input, _ *facts) *Result {
 		if a.Reason == "" || in.Final.Audited == nil {
 			continue
 		}
-		r.Numbers["acts"]++
+		r.Numbers["actions"]++
 		if !slices.ContainsFunc(in.Final.Audited, func(reason string) bool { return strings.HasSuffix(reason, a.Reason) }) {
 			r.fail("the audit trail lacks the %s at %v, whose reason was %q", a.Kind, round(a.From), a.Reason)
 		}
 	}
-	return r.compared(int(r.Numbers["acts"]), true, noActions)
+	return r.compared(int(r.Numbers["actions"]), true, noActions)
 }

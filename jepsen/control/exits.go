@@ -22,7 +22,7 @@ const lingering = 2 * time.Second
 // allowances lists the exit codes expected from a node under the current faults.
 type allowances struct {
 	mu    sync.Mutex
-	codes map[int]int       // code -> acts that allow it
+	codes map[int]int       // code -> faults that allow it
 	until map[int]time.Time // code -> lingers
 }
 

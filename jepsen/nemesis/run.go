@@ -13,7 +13,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Bounds on single acts, beyond their hold time.
+// Bounds on single actions, beyond their hold time.
 const (
 	beginBound  = 60 * time.Second
 	endBound    = 60 * time.Second

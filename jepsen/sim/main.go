@@ -3,7 +3,7 @@
 //
 // A seed becomes a plan (plan.go, channel.go). A child process plays the plan in one testing/synctest bubble (child.go,
 // run.go), on simulated machines (host.go, disk.go, bucket.go). Its steps are faults (faults.go, members.go,
-// destination.go, upstream.go) and acts of an operator (operator.go, replay.go). The parent collects the results
+// destination.go, upstream.go) and actions of an operator (operator.go, replay.go). The parent collects the results
 // (search.go), and makes a failed plan smaller (shrink.go).
 package main
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	"penstock/internal/anonymous"
+	"penstock/internal/unauthenticated"
 	"penstock/node/access/oidc"
 )
 
@@ -19,7 +19,7 @@ func (g *Authorizer) Identify(r *http.Request) (Actor, error) {
 		if id, ok := g.verifier.Cached(token); ok {
 			return id, nil
 		}
-		if err := anonymous.Spend(r.Context(), anonymous.Handshake); err != nil {
+		if err := unauthenticated.Spend(r.Context(), unauthenticated.Handshake); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
 		}
 		return g.verifier.Verify(r.Context(), token, address)
@@ -59,7 +59,7 @@ func (g *Authorizer) identify(r *http.Request, verify func(token, address string
 	if g.verifier == nil || strings.Count(presented, ".") != 2 {
 		return anonymousActor(r), ErrUnknown
 	}
-	id, err := verify(presented, anonymous.Address(r.RemoteAddr))
+	id, err := verify(presented, unauthenticated.Address(r.RemoteAddr))
 	if errors.Is(err, ErrUnavailable) {
 		return anonymousActor(r), err
 	}
@@ -78,8 +78,8 @@ func (g *Authorizer) oidcActor(id *oidc.Identity) Actor {
 }
 
 func anonymousActor(r *http.Request) Actor {
-	address := anonymous.Address(r.RemoteAddr)
-	return Actor{Name: "anonymous@" + address, local: anonymous.IsLoopback(address)}
+	address := unauthenticated.Address(r.RemoteAddr)
+	return Actor{Name: "anonymous@" + address, local: unauthenticated.IsLoopback(address)}
 }
 
 // bearer returns the token in the Authorization header, or "" unless there is exactly one.

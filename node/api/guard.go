@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/anonymous"
 	"penstock/internal/cores"
+	"penstock/internal/unauthenticated"
 )
 
 // guard wraps a handler with the checks of its route: caller, query and size, in this order. It reads no body
@@ -26,7 +26,7 @@ func (a *API) guard(r route) http.Handler {
 		caller := callerOf(ctx)
 		defer a.noteRejection(w, q, r, caller)
 		if caller.Known() || err == nil && !r.need.Public() { // a node without tokens trusts every caller
-			anonymous.MarkAuthenticated(ctx)
+			unauthenticated.MarkAuthenticated(ctx)
 		}
 		if err != nil {
 			a.reject(w, q, r, caller.Actor, err)

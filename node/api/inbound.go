@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"penstock/event"
-	"penstock/internal/anonymous"
 	"penstock/internal/spec"
+	"penstock/internal/unauthenticated"
 	"penstock/node/ingest"
 	"penstock/node/ingest/inbound"
 )
@@ -32,7 +32,7 @@ func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if _, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel")); err != nil {
-		a.anonymousProblem(err).write(w)
+		a.unauthenticatedProblem(err).write(w)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -41,19 +41,19 @@ func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 
 // serve writes the response unless it returns a problem.
 func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
-	address := anonymous.Address(r.RemoteAddr)
+	address := unauthenticated.Address(r.RemoteAddr)
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))
 	if err != nil {
-		return a.anonymousProblem(err)
+		return a.unauthenticatedProblem(err)
 	}
 	upload := a.uploads.newUpload(ctx, cancel, w, address)
 	defer close(upload.left)
 	freeCapacity := func() bool { return upload.freeCapacity(ctx) }
 	request, err := a.deps.Ingest.EnterWebhook(address, freeCapacity)
 	if err != nil {
-		return a.anonymousProblem(err)
+		return a.unauthenticatedProblem(err)
 	}
 	defer request.Leave()
 	webhook := inbound.Request{Header: r.Header}
@@ -66,7 +66,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	webhook.Received = time.Now()
 	receipt, err := request.AcceptWebhook(ctx, ch, webhook, freeCapacity)
 	if err != nil {
-		return a.anonymousProblem(err)
+		return a.unauthenticatedProblem(err)
 	}
 	respondToWebhook(w, r, receipt)
 	return nil
@@ -86,8 +86,8 @@ func readWebhook(request *inbound.Request, body uploadBody, limits event.Limits)
 	return err
 }
 
-// anonymousProblem is ingestProblem without the details of a failed read, which describe the cluster.
-func (a inboundAPI) anonymousProblem(err error) *problem {
+// unauthenticatedProblem is ingestProblem without the details of a failed read, which describe the cluster.
+func (a inboundAPI) unauthenticatedProblem(err error) *problem {
 	prob := a.ingestProblem(err)
 	if ingest.ReasonOf(err) == ingest.NotCaughtUp {
 		prob.Detail = ""

@@ -17,8 +17,8 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm/command"
-	"penstock/internal/anonymous"
 	"penstock/internal/spec"
+	"penstock/internal/unauthenticated"
 )
 
 func TestUnauthenticatedCallersShareOneCatchUpASecond(t *testing.T) {
@@ -148,7 +148,7 @@ func TestTheDefaultWindowCoversTheSendersRetries(t *testing.T) {
 }
 
 // paidInput is the input of an unauthenticated caller who must wait for seconds to pay for it.
-type paidInput struct{ account *anonymous.Account }
+type paidInput struct{ account *unauthenticated.Account }
 
 func (p paidInput) Read([]byte) (int, error) { return 0, p.account.Received(make([]byte, 16<<20)) }
 
@@ -156,9 +156,9 @@ func TestAnEvictedUploadStopsWaitingForItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t, func(c *limits) { c.InFlight = 4 })
 		s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
-		account := anonymous.NewBudget(1).Open("127.0.0.1")
+		account := unauthenticated.NewBudget(1).Open("127.0.0.1")
 		defer account.Close()
-		r := httptest.NewRequestWithContext(anonymous.With(t.Context(), account), "POST", inboundPath, io.MultiReader(strings.NewReader("{"), paidInput{account}))
+		r := httptest.NewRequestWithContext(unauthenticated.With(t.Context(), account), "POST", inboundPath, io.MultiReader(strings.NewReader("{"), paidInput{account}))
 		r.RemoteAddr = "127.0.0.1:1"
 		go s.api.ServeHTTP(httptest.NewRecorder(), r)
 		time.Sleep(uploadGrace)

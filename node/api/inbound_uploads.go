@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"penstock/internal/anonymous"
 	"penstock/internal/cores"
+	"penstock/internal/unauthenticated"
 	"penstock/node/ingest"
 )
 
@@ -38,7 +38,7 @@ func (l *uploads) newUpload(ctx context.Context, cancel func(), w http.ResponseW
 	// An upload can wait for its client, for the unauthenticated callers' quota of the CPU, and for a core or capacity.
 	wake := func() {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // fails only without a connection
-		anonymous.Dismiss(ctx)
+		unauthenticated.Dismiss(ctx)
 		cancel()
 	}
 	return &upload{of: l, address: address, begun: time.Now(), wake: wake, left: make(chan struct{})}
@@ -113,7 +113,7 @@ const inflatePrice = 8 * time.Nanosecond
 func (b uploadBody) Work(n int) error {
 	if n > 0 {
 		cores.Leave(b.ctx) // the unauthenticated callers' budget may be used up
-		if err := anonymous.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
+		if err := unauthenticated.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
 			return ingest.ErrNoCapacity
 		}
 	}

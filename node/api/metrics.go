@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/fsm"
-	"penstock/internal/anonymous"
 	"penstock/internal/cores"
+	"penstock/internal/unauthenticated"
 )
 
 // metrics are the API's metrics. Labels come from the route table, status codes and the channels' specs,
@@ -71,7 +71,7 @@ const scrapePrice = 10 * time.Millisecond
 // paidScrape charges unauthenticated callers for the metrics, which auth.open_metrics lets them read.
 func paidScrape(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if err := anonymous.Spend(r.Context(), scrapePrice); err != nil {
+		if err := unauthenticated.Spend(r.Context(), scrapePrice); err != nil {
 			busy(err).write(w)
 			return
 		}

@@ -15,8 +15,8 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/anonymous"
 	"penstock/internal/cores"
+	"penstock/internal/unauthenticated"
 	"penstock/node/access"
 	"penstock/node/ingest"
 	"penstock/node/sqs"
@@ -117,7 +117,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	switch {
 	case !c.deps.Access.Enabled():
 		if c.actor, err = c.deps.Access.Identify(c.r); err == nil {
-			anonymous.MarkAuthenticated(c.r.Context())
+			unauthenticated.MarkAuthenticated(c.r.Context())
 			body, reserved, err = c.readBody()
 		}
 	case unsigned != nil:
@@ -133,7 +133,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	if err != nil {
 		return nil, c.unauthenticated(err)
 	}
-	anonymous.MarkAuthenticated(c.r.Context())
+	unauthenticated.MarkAuthenticated(c.r.Context())
 	noCore := c.onCore(len(body), func() bool {
 		q, err = sqs.Decode(c.r, body)
 		return err == nil
@@ -191,7 +191,7 @@ func (c *sqsCall) readBody() (body []byte, reserved *ingest.Reservation, err err
 	if n := c.r.ContentLength; 0 < n && n <= smallRequest {
 		body = make([]byte, n)
 		_, err = io.ReadFull(paced, body)
-	} else if reservation, ok := c.deps.Ingest.Unverified.Enter(anonymous.Address(c.r.RemoteAddr)); ok {
+	} else if reservation, ok := c.deps.Ingest.Unverified.Enter(unauthenticated.Address(c.r.RemoteAddr)); ok {
 		reserved = &reservation
 		body, err = event.ReadRaw(reserved.Body(c.r.Context(), paced), event.Limits{EventBytes: sqs.MaxRequestBytes, BodyBytes: sqs.MaxRequestBytes})
 	} else {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"penstock/client"
-	"penstock/internal/anonymous"
+	"penstock/internal/unauthenticated"
 	"penstock/internal/words"
 )
 
@@ -193,10 +193,10 @@ func (v *visit) askIssuer(ask func(Issuer) (string, error)) (string, error) {
 	if v.console.cfg.Issuer == nil {
 		return "", rejection(http.StatusNotFound, "This node has no login through OIDC. That needs the setting console.url.")
 	}
-	if anonymous.Spend(v.ctx, anonymous.Handshake) != nil {
+	if unauthenticated.Spend(v.ctx, unauthenticated.Handshake) != nil {
 		return "", errBusy
 	}
-	leave, err := v.takeTurn(v.console.logins, anonymous.Address(v.r.RemoteAddr))
+	leave, err := v.takeTurn(v.console.logins, unauthenticated.Address(v.r.RemoteAddr))
 	if err != nil {
 		return "", err
 	}

@@ -140,7 +140,7 @@ func (v *view) waiting(e *emitter) string {
 	if !grows || e.State == apitype.EmitterFailing || e.State == apitype.EmitterSlowed || e.State == apitype.EmitterOK {
 		return text + "." // some events still leave, so the forecast would be too short
 	}
-	return text + ". At this rate the capacity lasts for " + words.Seconds(left) + "."
+	return text + ". At this rate the space lasts for " + words.Seconds(left) + "."
 }
 
 // secondsLeft returns how long an outage may last until the backlog or the log is full, whichever comes first.

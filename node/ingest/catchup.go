@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// anonymousCatchUp is the least time between two catch-ups for requests that have proved nothing.
-const anonymousCatchUp = time.Second
+// unauthenticatedCatchUp is the least time between two catch-ups for requests that have proved nothing.
+const unauthenticatedCatchUp = time.Second
 
 // sharedCatchUp keeps unauthenticated callers from causing more than one request a second to the leader.
 type sharedCatchUp struct {
@@ -50,7 +50,7 @@ func (s *sharedCatchUp) join() (run *catchUpRun, own bool) {
 func (r *catchUpRun) stale() bool {
 	select {
 	case <-r.done:
-		return time.Since(r.began) >= anonymousCatchUp
+		return time.Since(r.began) >= unauthenticatedCatchUp
 	default:
 		return false
 	}

@@ -60,13 +60,13 @@ type Service struct {
 	// Unverified admits large requests to the SQS port until their signature is verified, with half of the limits.
 	Unverified *Admission
 
-	deps           Deps
-	cfg            atomic.Pointer[Config]
-	checker        intake.Checker
-	inFlight       inFlight
-	events         eventCounters
-	secretWarnings rate.Sometimes
-	forAnonymous   sharedCatchUp
+	deps               Deps
+	cfg                atomic.Pointer[Config]
+	checker            intake.Checker
+	inFlight           inFlight
+	events             eventCounters
+	secretWarnings     rate.Sometimes
+	forUnauthenticated sharedCatchUp
 }
 
 // New returns a Service and registers its metrics.

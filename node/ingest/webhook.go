@@ -7,9 +7,9 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/anonymous"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
+	"penstock/internal/unauthenticated"
 	"penstock/node/ingest/inbound"
 	"penstock/node/ingest/intake"
 )
@@ -30,7 +30,7 @@ func (s *Service) WebhookChannel(ctx context.Context, name string) (fsm.ChannelI
 		return ch, nil
 	}
 	cores.Leave(ctx) // the catch-up may be that of another request
-	if err := s.forAnonymous.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
+	if err := s.forUnauthenticated.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
 		return fsm.ChannelInfo{}, &Error{NotCaughtUp, err}
 	}
 	return s.localWebhookChannel(name)
@@ -112,7 +112,7 @@ func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inboun
 	}
 	switch err := request.Verify(ch.Spec.Inbound, keys); {
 	case err == nil:
-		anonymous.MarkAuthenticated(ctx)
+		unauthenticated.MarkAuthenticated(ctx)
 		return nil
 	case unusable != nil:
 		return reject(SecretUnusable, "this node cannot use a secret of the channel; its log has the reason")

@@ -74,7 +74,7 @@ func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 		for range 2 {
 			_, err := s.WebhookChannel(t.Context(), orders.Name)
 			require.Equal(t, NotCaughtUp, ReasonOf(err))
-			time.Sleep(anonymousCatchUp / 2)
+			time.Sleep(unauthenticatedCatchUp / 2)
 		}
 		require.EqualValues(t, 1, bed.ReadIndexCalls.Load())
 
@@ -89,12 +89,12 @@ func TestALaggingNodeDeniesNoChannelBeforeItHasCaughtUp(t *testing.T) {
 func TestUnauthenticatedCallersShareASlowCatchUpThatNoneOfThemCanCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shared sharedCatchUp
-		slow := func(ctx context.Context) (uint64, error) { time.Sleep(3 * anonymousCatchUp); return 0, ctx.Err() }
+		slow := func(ctx context.Context) (uint64, error) { time.Sleep(3 * unauthenticatedCatchUp); return 0, ctx.Err() }
 		second := func(context.Context) (uint64, error) { return 0, errors.New("a second catch-up") }
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		go func() { _ = shared.do(gone, slow) }()
-		time.Sleep(2 * anonymousCatchUp)
+		time.Sleep(2 * unauthenticatedCatchUp)
 		require.ErrorIs(t, shared.do(gone, second), context.Canceled)
 		require.NoError(t, shared.do(t.Context(), second))
 	})

@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/anonymous"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/unauthenticated"
 )
 
 // holdConnections opens 100 connections from five loopback addresses, each with one request.
@@ -94,10 +94,10 @@ func TestPipelinedRequestsTakeTurns(t *testing.T) {
 		serve := func() (net.Conn, *bufio.Reader, *Listener) {
 			l := bubble.Listen(t, "127.0.0.1:0")
 			limited := Limit(l, Limits{10, 0, 10, 0})
-			limited.anonymousCPU = anonymous.NewBudget(1)
+			limited.unauthenticatedCPU = unauthenticated.NewBudget(1)
 			server := &httptest.Server{Listener: limited, Config: &http.Server{
 				ConnContext: ConnContext,
-				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { anonymous.MarkAuthenticated(r.Context()) }),
+				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { unauthenticated.MarkAuthenticated(r.Context()) }),
 					func(*http.Request) string { return "ada" }),
 			}}
 			server.Start()
@@ -117,16 +117,16 @@ func TestPipelinedRequestsTakeTurns(t *testing.T) {
 
 		c, responses, l := serve()
 		exchange(c, responses, 1)
-		first := l.anonymousCPU.Waited()
+		first := l.unauthenticatedCPU.Waited()
 		for range 100 {
 			exchange(c, responses, 1)
 		}
-		require.Equal(t, first, l.anonymousCPU.Waited(), "no request took a turn")
+		require.Equal(t, first, l.unauthenticatedCPU.Waited(), "no request took a turn")
 
 		// These cost 100 ms. An eighth of a core earns that in 800 ms, of which 500 ms were saved up.
 		began := time.Now()
 		exchange(c, responses, requests)
 		require.Greater(t, time.Since(began), 250*time.Millisecond)
-		require.Greater(t, l.anonymousCPU.Waited(), first)
+		require.Greater(t, l.unauthenticatedCPU.Waited(), first)
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"penstock/internal/anonymous"
+	"penstock/internal/unauthenticated"
 	"penstock/node/api"
 )
 
@@ -19,8 +19,8 @@ import (
 type limitedConn struct {
 	net.Conn
 	of      *Listener
-	address string // see anonymous.Address
-	account *anonymous.Account
+	address string // see unauthenticated.Address
+	account *unauthenticated.Account
 	crowded bool
 	once    sync.Once
 
@@ -130,14 +130,14 @@ type connKey struct{}
 // ConnContext lets the requests of a connection find it.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if limited, ok := c.(*limitedConn); ok {
-		return context.WithValue(anonymous.With(ctx, limited.account), connKey{}, limited)
+		return context.WithValue(unauthenticated.With(ctx, limited.account), connKey{}, limited)
 	}
 	return ctx
 }
 
 // Handler tracks the requests on each connection. On connections above the limit it serves only health and
 // metrics requests. clientName returns "" for a request that is not authenticated. A request counts as unauthenticated
-// unless next calls anonymous.MarkAuthenticated.
+// unless next calls unauthenticated.MarkAuthenticated.
 func Handler(next http.Handler, clientName func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := r.Context().Value(connKey{}).(*limitedConn)

@@ -2,6 +2,6 @@
 // connections cannot use up the file descriptors that the log needs.
 //
 // At the limit, a new connection replaces one that is idle or only reads. A write is never interrupted.
-// Each connection pays for its work until it proves a credential (package anonymous).
+// Each connection pays for its work until it proves a credential (package unauthenticated).
 // Serve limits what a request can make the server hold: its header fields, and a body that nobody reads.
 package listen

@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/internal/anonymous"
+	"penstock/internal/unauthenticated"
 	"penstock/node/config"
 )
 
@@ -38,8 +38,8 @@ func LimitsOf(l config.Limits) Limits {
 // victimLocked chooses. It is safe for concurrent use.
 type Listener struct {
 	net.Listener
-	anonymousCPU *anonymous.Budget
-	accepted     atomic.Uint64
+	unauthenticatedCPU *unauthenticated.Budget
+	accepted           atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -56,7 +56,7 @@ type Listener struct {
 
 // Limit wraps l. The server needs ConnContext and Handler as well.
 func Limit(l net.Listener, limits Limits) *Listener {
-	c := &Listener{Listener: l, anonymousCPU: anonymous.NewBudget(runtime.GOMAXPROCS(0))}
+	c := &Listener{Listener: l, unauthenticatedCPU: unauthenticated.NewBudget(runtime.GOMAXPROCS(0))}
 	c.mu.limits = limits
 	c.mu.from = map[string]int{}
 	c.mu.idle = list.New()
@@ -69,16 +69,16 @@ func Limit(l net.Listener, limits Limits) *Listener {
 // with those of l.
 func (l *Listener) Beside(other net.Listener, limits Limits) *Listener {
 	beside := Limit(other, limits)
-	beside.anonymousCPU = l.anonymousCPU
+	beside.unauthenticatedCPU = l.unauthenticatedCPU
 	return beside
 }
 
 // Metric returns the metric of the unauthenticated callers' quota of the CPU.
 func (l *Listener) Metric() prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "penstock_node_anonymous_wait_seconds_total",
-		Help: "Time that connections have waited for the CPU quota of callers without a credential. It rises fast during a flood.",
-	}, func() float64 { return l.anonymousCPU.Waited().Seconds() })
+		Name: "penstock_node_unauthenticated_wait_seconds_total",
+		Help: "Time that connections have waited for the CPU quota of unauthenticated callers. It rises fast during a flood.",
+	}, func() float64 { return l.unauthenticatedCPU.Waited().Seconds() })
 }
 
 // resize changes the limits for new connections.
@@ -125,14 +125,14 @@ func (l *Listener) waitForSlot() bool {
 }
 
 func (l *Listener) admit(c net.Conn) *limitedConn {
-	address := anonymous.Address(c.RemoteAddr().String())
+	address := unauthenticated.Address(c.RemoteAddr().String())
 	for old := l.evictFor(address); old != nil; old = l.evictFor(address) {
 		_ = old.Close()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	most := l.mu.limits.Served + l.mu.limits.Crowded
-	if anonymous.IsLoopback(address) {
+	if unauthenticated.IsLoopback(address) {
 		most += l.mu.limits.Local
 	}
 	if l.mu.from[address] >= l.mu.limits.PerAddress || l.mu.limits.Local > 0 && l.mu.open >= most {
@@ -140,7 +140,7 @@ func (l *Listener) admit(c net.Conn) *limitedConn {
 	}
 	l.mu.from[address]++
 	l.mu.open++
-	limited := &limitedConn{Conn: c, of: l, address: address, account: l.anonymousCPU.Open(address), crowded: l.mu.open > l.mu.limits.Served}
+	limited := &limitedConn{Conn: c, of: l, address: address, account: l.unauthenticatedCPU.Open(address), crowded: l.mu.open > l.mu.limits.Served}
 	l.listLocked(limited, false)
 	return limited
 }
@@ -163,7 +163,7 @@ func (l *Listener) evictFor(address string) *limitedConn {
 // keptPerClient is the number of spare connections that a client can always keep.
 const keptPerClient = 8
 
-// victimLocked chooses the connection to close at the limit. Anonymous idle connections go first. But every new
+// victimLocked chooses the connection to close at the limit. Unauthenticated idle connections go first. But every new
 // connection starts as one of them, so up to 1/16 of the limit may stay. Below that, the client with the most
 // spare connections loses its oldest one.
 func (l *Listener) victimLocked() *limitedConn {

@@ -1,4 +1,4 @@
-// Package anonymous limits the CPU that callers without a credential can use on the HTTP port.
+// Package unauthenticated limits the CPU that callers without a credential can use on the HTTP port.
 //
 // A node must do some work before it knows its caller: a handshake, a header, and for a webhook the body. So each
 // connection pays for such work from one Budget, at fixed prices. The connection gets the payment back when its request
@@ -6,7 +6,7 @@
 // turns.
 //
 // The package rejects nothing by itself. It only delays, for at most maxWait at a time.
-package anonymous
+package unauthenticated
 
 import (
 	"context"

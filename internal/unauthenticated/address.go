@@ -1,4 +1,4 @@
-package anonymous
+package unauthenticated
 
 import "net/netip"
 
