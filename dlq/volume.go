@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -245,6 +246,24 @@ func CheckVersion(fsys vfs.FS, dir string) error {
 		return nil
 	}
 	return id.checkVersion(dir)
+}
+
+// ErrUnidentified means that a directory has records, but no readable identity that says which build and node wrote them.
+var ErrUnidentified = errors.New("has records but no readable " + identityName)
+
+// CheckIdentified returns ErrUnidentified if that is true of dir. A new node must call it before Open, which would adopt
+// the records, and the node would then prune them as unknown. It only reads. All other faults are left to Open.
+func CheckIdentified(fsys vfs.FS, dir string) error {
+	if b, err := vfs.ReadFile(fsys, filepath.Join(dir, identityName)); err == nil && json.Unmarshal(b, new(identity)) == nil {
+		return nil
+	}
+	entries, _ := fsys.ReadDir(dir)
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil && info.Size() > 0 && strings.HasSuffix(entry.Name(), sealedSuffix) {
+			return fmt.Errorf("the dead-letter directory %s %w, and was left unchanged: move its files elsewhere", dir, ErrUnidentified)
+		}
+	}
+	return nil
 }
 
 // checkIdentity rejects another node's volume, and creates the identity of a new one.

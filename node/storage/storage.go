@@ -78,6 +78,9 @@ func CheckVersion(cfg config.Config, host Host) error {
 		wal.CheckVersion(dir.FS, dir.Join(logDir)),
 		dlq.CheckVersion(dir.FS, cfg.DeadLetterDirectory()),
 	)
+	if err == nil && isFresh(dir) { // nothing else says which version wrote the dead letters
+		err = dlq.CheckIdentified(dir.FS, cfg.DeadLetterDirectory())
+	}
 	if err != nil {
 		return OpenError("data directory "+dir.Path, err)
 	}
