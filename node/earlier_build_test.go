@@ -12,10 +12,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/dlq"
 	"penstock/internal/formats"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs"
@@ -105,6 +107,26 @@ func TestDirectoryOfAnEarlierBuildIsRejectedAndUnchanged(t *testing.T) {
 	}
 }
 
+func TestDeadLettersOfUnknownOriginAreNotAdoptedByANewNode(t *testing.T) {
+	for name, files := range map[string][]string{"VOLUME is lost": {"active.jsonl"}, "VOLUME is damaged": {"sealed-0000000000000001.jsonl", "VOLUME"}} {
+		bubble.Run(t, name, func(t *testing.T) {
+			cfg := single(t)
+			cfg.DeadLetter.Directory = t.TempDir()
+			for _, file := range files {
+				require.NoError(t, os.WriteFile(filepath.Join(cfg.DeadLetter.Directory, file), []byte("text\n"), 0o600))
+			}
+			before := describeTree(t, cfg.DeadLetter.Directory)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+
+			err := Run(ctx, cfg, quiet(t))
+			require.ErrorIs(t, err, dlq.ErrUnidentified)
+			require.ErrorContains(t, err, cfg.DeadLetter.Directory)
+			require.Equal(t, before, describeTree(t, cfg.DeadLetter.Directory))
+		})
+	}
+}
+
 func TestLogOfAnEarlierBuildIsNotInspectedAsDamaged(t *testing.T) {
 	for _, without := range [][]string{nil, {"data/wal/mark"}} {
 		dir := filepath.Join(earlierBuild(t, without...), "data", "wal")
@@ -156,9 +178,11 @@ func TestBucketOfAnEarlierBuildIsRejectedAndUnchanged(t *testing.T) {
 			}
 
 			requireRejectedAsOld(t, Run(t.Context(), newNode(), opts), "s3://events/old")
-			_, err := storage.Restore(newNode(), opts.Host, strings.NewReader(backupFixture(t)), backup.RestoreOptions{},
+			cfg := newNode()
+			_, err := storage.Restore(cfg, opts.Host, strings.NewReader(backupFixture(t)), backup.RestoreOptions{},
 				slog.New(slog.DiscardHandler), opts.Fatal)
 			requireRejectedAsOld(t, err, "s3://events/old")
+			require.Len(t, describeTree(t, cfg.Node.DataDir), 1, "the data directory is still empty")
 		})
 	}
 }

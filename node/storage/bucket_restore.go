@@ -12,17 +12,18 @@ import (
 	"penstock/wal/bucket"
 )
 
-// exportToBucket makes the restored log and state the start of a log under an unused prefix.
-func (s *Storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
-	store, b, err := s.openBucket(ctx, nil)
-	if store != nil {
-		defer store.Close()
-	}
-	if err != nil {
-		return OpenError(s.bucketURL(), err)
-	}
+// checkUnused returns an error if the bucket has a log under the node's prefix.
+func (s *Storage) checkUnused(ctx context.Context, b *bucket.Bucket) error {
 	if _, err := b.Head(ctx); !errors.Is(err, bucket.ErrNotFound) {
 		return errors.Join(fmt.Errorf("wal.s3.prefix %q already has a log: restore into an unused prefix", s.cfg.WAL.S3.Prefix), err)
+	}
+	return nil
+}
+
+// exportToBucket makes the restored log and state the start of a log under an unused prefix.
+func (s *Storage) exportToBucket(ctx context.Context, b *bucket.Bucket, id uuid.UUID) error {
+	if err := s.checkUnused(ctx, b); err != nil { // again, because loading the backup may have taken long
+		return err
 	}
 	snap, err := s.Machine.Snapshot()
 	if err != nil {

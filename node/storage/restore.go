@@ -15,6 +15,7 @@ import (
 	"penstock/node/config"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
+	"penstock/wal/bucket"
 )
 
 // RestoreReport describes a finished restore.
@@ -35,17 +36,32 @@ func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOp
 		return report, err
 	}
 	s := New(cfg, host, log, fatal)
+	var target *bucket.Bucket
+	if cfg.WAL.Storage == config.StorageS3 { // first, so that a wrong prefix leaves the data directory empty
+		store, b, err := s.openBucket(context.Background(), nil)
+		if store != nil {
+			defer store.Close()
+		}
+		if err != nil {
+			return report, OpenError(s.bucketURL(), err)
+		}
+		if err := s.checkUnused(context.Background(), b); err != nil {
+			return report, err
+		}
+		target = b
+	}
 	if err := s.lock(); err != nil {
 		return report, err
 	}
 	err = backup.Into(s.Dir, cfg.DeadLetterDirectory(), func() error {
-		report, err = s.restore(r, opts)
+		report, err = s.restore(r, opts, target)
 		return errors.Join(err, s.CloseFiles())
 	})
 	return report, errors.Join(err, s.Unlock())
 }
 
-func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report RestoreReport, err error) {
+// restore also copies the result to target, unless that is nil.
+func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target *bucket.Bucket) (report RestoreReport, err error) {
 	if err := s.openWAL(0, s.markLost, nil); err != nil {
 		return report, OpenError("log", err)
 	}
@@ -66,8 +82,8 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report
 	if err := rescue.Adopt(cfg, repairableLog{s.WAL}, stateMachine{s.Machine}, load); err != nil {
 		return report, &datadir.ExitError{Code: datadir.ExitFailed, Err: err} // the codes in err are those of a server
 	}
-	if s.cfg.WAL.Storage == config.StorageS3 {
-		err = s.exportToBucket(context.Background(), uuid.MustParse(report.NewClusterID))
+	if target != nil {
+		err = s.exportToBucket(context.Background(), target, uuid.MustParse(report.NewClusterID))
 	}
 	return report, err
 }
