@@ -14,6 +14,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/formats"
 	"penstock/internal/testkit/systems"
 )
 
@@ -180,7 +181,7 @@ func TestARestoredClusterRejectsARemovedNodeUntilItJoins(t *testing.T) {
 		conn, err := net.Dial("tcp", first.raft)
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = conn.Write(intruder{cluster: id, from: from}.header(2, speaksRaft, first.id))
+		_, err = conn.Write(intruder{cluster: id, from: from}.header(formats.Version, speaksRaft, first.id))
 		require.NoError(t, err)
 		_, err = io.ReadFull(conn, make([]byte, 48))
 		return err == nil
