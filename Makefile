@@ -47,13 +47,13 @@ test-e2e: e2e-deps build-core bin/report ## one path through each feature, on re
 	@test/run.sh e2e -- $(ARGS)
 
 test-systems: systems-deps build bin/report ## attacks, exhaustive forms, and one real server or client of each kind
-	@test/run.sh systems connect -- $(ARGS)
+	@test/run.sh systems -- $(ARGS)
 
 test-connect: connect-deps build bin/report ## only the connectors, against real servers
 	@test/run.sh connect -- $(ARGS)
 
 test-all: all-deps fmt build bin/report ## all of the above, with every server and client that we test against
-	@PENSTOCK_ALL=1 test/run.sh packages race e2e systems connect -- $(ARGS)
+	@PENSTOCK_ALL=1 test/run.sh packages race e2e systems -- $(ARGS)
 
 soak: all-deps build bin/report ## the long forms of tests, in hours and 40 GiB of disk; SOAK=TestX selects
 	@PENSTOCK_FULL=1 test/run.sh soak connect -- -v -run '$(or $(SOAK),.)' $(ARGS)

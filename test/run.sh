@@ -6,8 +6,8 @@
 set -uo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
+report=$PWD/bin/report
 results=$(mktemp)
-report=("$PWD/bin/report" "$results")
 
 suites=()
 while [ $# -gt 0 ] && [ "$1" != -- ]; do
@@ -18,14 +18,17 @@ flags=("${@:2}")
 
 # go_test ARGUMENT... The flags come last, so that they override those of a suite.
 go_test() {
-	local before
-	before=$(wc -l <"$results")
-	"${report[@]}" "$go" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"} || return
+	local own status=0
+	own=$(mktemp)
+	"$report" "$own" "$go" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"} || status=1
 	# Some suites select tests by name, and must notice if one is renamed.
-	if [ ${#flags[@]} = 0 ] && [ "$(wc -l <"$results")" = "$before" ]; then
-		echo "FAILED: no test matches: go test $*" >>"$results"
-		return 1
+	if [ ! -s "$own" ] && [ ${#flags[@]} = 0 ]; then
+		echo "FAILED: no test has run: go test $*" >"$own"
+		status=1
 	fi
+	cat "$own" >>"$results"
+	rm "$own"
+	return $status
 }
 
 # The race detector needs a second copy of every library. The largest are not optimized, so that they compile faster.
@@ -69,21 +72,34 @@ smoke() { go_test -count=1 -run '^TestPayloadsSentToAFollowerAreDeliveredByteFor
 
 e2e() { go_test -count=1 -parallel 3 $(with_tests ./test/...); }
 
-# The tests that call systems.Only. Packages run one at a time, because several tests measure latency or memory.
-# TestSystemsTestsCanBeFound checks that every call is written in the form that this function looks for.
+# systems_in DIRECTORY runs the tests of a package that call systems.Only. TestSystemsTestsCanBeFound checks that every call
+# is written in the form that this function looks for.
+systems_call='systems.Only(t)'
+systems_in() {
+	local names
+	names=$(awk -F '[ (]' -v call="\t$systems_call" '/^func / { name = $2 } index($0, call) == 1 { print name }' "$1"/*_test.go | paste -sd '|')
+	[ -n "$names" ] || return 0
+	# The long package tests take five times as long with the race detector, so only "make test-all" turns it on.
+	if [ "${PENSTOCK_ALL:-}" = 1 ] && [[ $1 != ./test/* ]]; then
+		CGO_ENABLED=1 go_test "${race_flags[@]}" -count=1 -run "^($names)\$" "$1"
+	else
+		go_test -count=1 -parallel 3 -run "^($names)\$" "$1"
+	fi
+}
+
 systems() {
 	export PENSTOCK_SYSTEMS=1
-	local call='systems.Only(t)' status=0 dir names
-	for dir in $(grep -rlF --exclude-dir=connect --exclude-dir=bin --include='*_test.go' "$call" . | xargs dirname | sort -u); do
-		names=$(awk -F '[ (]' -v call="\t$call" '/^func / { name = $2 } index($0, call) == 1 { print name }' "$dir"/*_test.go | paste -sd '|')
-		[ -n "$names" ] || continue
-		case $dir in
-		./test/*) go_test -count=1 -parallel 3 -run "^($names)\$" "$dir" ;;
-		*) CGO_ENABLED=1 go_test "${race_flags[@]}" -count=1 -run "^($names)\$" "$dir" ;;
-		esac || status=1
+	local status=0 dir
+	# Several of these measure latency or memory, so nothing runs beside them.
+	systems_in ./test/e2e || status=1
+
+	(connect) &
+	for dir in $(grep -rlF --exclude-dir=connect --exclude-dir=bin --include='*_test.go' "$systems_call" . | xargs dirname | sort -u); do
+		[ "$dir" = ./test/e2e ] || systems_in "$dir" || status=1
 	done
 	# These try every damaged bit of a log. In all other suites they take a sample.
 	go_test -run 'TestEach.*OfALogIsClassified' ./wal || status=1
+	wait $! || status=1
 	return $status
 }
 
@@ -98,5 +114,5 @@ failed=0
 for suite in "${suites[@]}"; do
 	("$suite") || failed=1
 done
-"${report[@]}" || failed=1
+"$report" "$results" || failed=1
 exit $failed

@@ -17,13 +17,13 @@ e2e-deps:
 	@{ command -v curl && command -v python3; } >/dev/null || $(APT_INSTALL) curl python3
 	@command -v strace >/dev/null || $(APT_INSTALL) strace || echo "could not install strace: its tests will be left out"
 
-systems-deps: race-deps e2e-deps connect-deps receiver-deps client-deps plugin-deps console-deps queue-deps tools-deps \
+systems-deps: e2e-deps connect-deps receiver-deps client-deps plugin-deps console-deps queue-deps tools-deps \
 		openapi-deps chart-deps release-deps bin/promtool bin/prometheus bin/collector
 	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be left out"
 	@$(MAKE) -s docker-deps || echo "could not install Docker and Compose: their tests will be left out"
 
 # The programs of the tests that call systems.OnlyInAll. CONTRIBUTING.md lists them.
-all-deps: systems-deps bin/oapi-codegen
+all-deps: race-deps systems-deps bin/oapi-codegen
 	@$(APT_INSTALL) awscli python3-celery python3-pycurl php-cli php-xml php-curl php-symfony-amazon-sqs-messenger
 	@command -v javac >/dev/null || $(APT_INSTALL) default-jdk-headless
 	@$(INSTALL) awscli sqs-js sqs-java gocloud seaweedfs syslog-ng collectd

@@ -44,7 +44,7 @@ func TestOthersBuildWithTheClientAndThePluginModuleOnceThePathIsSet(t *testing.T
 	settings := strings.Fields(run(t, ".", nil, "go", "env", "GOMODCACHE", "GOPROXY"))
 	env := []string{
 		fmt.Sprintf("GOPROXY=file://%s,file://%s/cache/download,%s", proxy, settings[0], settings[1]),
-		"GOMODCACHE=" + t.TempDir(), "GOSUMDB=off", "GOFLAGS=-modcacherw -trimpath",
+		"GOMODCACHE=" + t.TempDir(), "GOSUMDB=off", "GOFLAGS=-modcacherw " + os.Getenv("GOFLAGS"),
 	}
 	run(t, program, env, "go", "mod", "init", "example.net/program")
 	run(t, program, env, "go", "get", address+"/client@"+version, address+"/plugin@"+version)

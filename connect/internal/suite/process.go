@@ -2,11 +2,12 @@ package suite
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"sync/atomic"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -29,12 +30,37 @@ func Eventually(t testing.TB, what string, f func() error) {
 	}
 }
 
-var portsTried atomic.Int64
+// The ports lie below the ephemeral ones, so that no connection takes one while its server is down. The tests of the core may
+// run at the same time. So both take their ports from blocks, and listen on a block's first port to keep the other out.
+const (
+	firstPort  = 10_000
+	blockPorts = 200
+	blocks     = 110
+)
 
-// FreeAddr returns a loopback address below the ephemeral ports, so that no connection takes it while its server is down.
+var ports struct {
+	sync.Mutex
+	locks     []net.Listener // referenced, because the garbage collector would close them
+	next, end int            // the unused rest of the newest block
+}
+
+// FreeAddr returns a loopback address that no other test gets, in any program.
 func FreeAddr(t testing.TB) (addr string) {
+	ports.Lock()
+	defer ports.Unlock()
 	Eventually(t, "a free port", func() error {
-		addr = fmt.Sprintf("127.0.0.1:%d", 10_000+(int64(os.Getpid())*211+portsTried.Add(1))%22_000)
+		if ports.next == ports.end {
+			first := firstPort + rand.IntN(blocks)*blockPorts
+			lock, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", first))
+			if err != nil {
+				return err
+			}
+			ports.locks = append(ports.locks, lock)
+			ports.next = first + 1
+			ports.end = first + blockPorts
+		}
+		addr = fmt.Sprintf("127.0.0.1:%d", ports.next)
+		ports.next++
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
 			return err
