@@ -3,6 +3,8 @@ package node
 import (
 	"fmt"
 	"net/http"
+	"runtime"
+	"runtime/debug"
 	runtimemetrics "runtime/metrics"
 	"sync"
 	"testing"
@@ -68,6 +70,9 @@ func (c *trio) send(channel int) (index uint64) {
 
 // wakeUps estimates how often any goroutine of the process is woken during f. The runtime counts every eighth time.
 func wakeUps(f func()) float64 {
+	// The garbage collector's workers are goroutines too. On a busy machine, one cycle wakes them thousands of times.
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	runtime.GC() // returns when its sweep has ended
 	count := func() (n uint64) {
 		sample := []runtimemetrics.Sample{{Name: "/sched/latencies:seconds"}}
 		runtimemetrics.Read(sample)
