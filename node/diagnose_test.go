@@ -136,7 +136,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryFixesIt(t *testing.T) {
 		require.NotContains(t, e.Destination, "secret-path")
 		require.Equal(t, 502, e.LastFailure.Status)
 		require.Len(t, e.Findings, 1)
-		require.Contains(t, e.Findings[0].Consequence, "capacity for "+words.Seconds(*e.Backlog.CoversSeconds), "one response has one forecast")
+		require.Contains(t, e.Findings[0].Consequence, "the space lasts for "+words.Seconds(*e.Backlog.CoversSeconds), "one response has one forecast")
 
 		in.fix()
 		require.True(t, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Probe)

@@ -5122,7 +5122,7 @@ components:
       description: DiscardRequest gives up the selected dead letters of one emitter.
       properties:
         at_most:
-          description: AtMost, unless it is 0, rejects the request if it selects more events.
+          description: AtMost, unless it is 0, makes the request fail if it selects more events.
           format: int64
           minimum: 0
           type: integer
@@ -7407,7 +7407,7 @@ components:
             $ref: '#/components/schemas/Finding'
           type: array
         headline:
-          description: Headline is the response in one sentence, and Summary adds the state of the nodes and the ledgers.
+          description: Headline is the status in one sentence, and Summary adds the state of the nodes and the ledgers.
           type: string
         more_findings:
           format: int64
