@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/seeds"
 	"penstock/internal/testkit/systems"
 	"penstock/wal"
 )
@@ -231,7 +232,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		seed := rand.Uint64()
+		seed := seeds.New().Uint64()
 		t.Logf("seed %d", seed)
 		random := rand.New(rand.NewPCG(seed, 1))
 		nodes, plain := filledNodes(t, 100)

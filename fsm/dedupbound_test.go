@@ -12,6 +12,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/seeds"
 	"penstock/internal/testkit/systems"
 )
 
@@ -259,7 +260,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 	for n := range uint64(10) {
 		seed := n
 		if n == 0 {
-			seed = rand.Uint64() // a fresh seed
+			seed = seeds.New().Uint64()
 		}
 		t.Logf("seed %d", seed)
 		chance := rand.New(rand.NewPCG(seed, 1))

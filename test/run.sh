@@ -90,7 +90,7 @@ systems_in() {
 systems() {
 	export PENSTOCK_SYSTEMS=1
 	local status=0 dir
-	# Several of these measure latency or memory, so nothing runs beside them.
+	# Several of these measure latency or memory, so no other test runs beside them.
 	systems_in ./test/e2e || status=1
 
 	(connect) &

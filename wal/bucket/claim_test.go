@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/seeds"
 	"penstock/internal/testkit/systems"
 )
 
@@ -269,8 +270,9 @@ func TestRivalsOnAFlakyStoreLoseNothingInManyRuns(t *testing.T) {
 
 // rivals runs three processes that claim, write, collect, lose their connection and die.
 func rivals(t *testing.T, runs int) {
+	source := seeds.New()
 	for range runs {
-		seed := rand.Uint64()
+		seed := source.Uint64()
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			simulate(t, func(t *testing.T, o *objects) {
 				var wg sync.WaitGroup
