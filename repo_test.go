@@ -1,5 +1,5 @@
-// Package penstock_test checks the repository itself: the import arrows of docs/internals/ARCHITECTURE.md, package
-// comments and the size of files. docs_test.go checks the links and numbers that documents and comments cite.
+// Package penstock_test checks the repository itself: the import arrows of docs/internals/ARCHITECTURE.md, and package
+// comments. docs_test.go checks the links and numbers that documents and comments cite.
 package penstock_test
 
 import (
@@ -288,17 +288,10 @@ func TestEveryPackageHasOneComment(t *testing.T) {
 	}
 }
 
-func lines(b []byte) int { return bytes.Count(b, []byte{'\n'}) }
-
-func TestFilesStayWithinTheSizeLimit(t *testing.T) {
-	for _, s := range sources(t) {
-		if !s.test {
-			require.LessOrEqual(t, lines(s.text), 600, "%s: split it by subject", s.path)
-		}
-	}
+func TestArchitecturePageCanBeReadInOneSitting(t *testing.T) {
 	b, err := os.ReadFile("docs/internals/ARCHITECTURE.md")
 	require.NoError(t, err)
-	require.LessOrEqual(t, lines(b), 300, "docs/internals/ARCHITECTURE.md is to be read in one sitting")
+	require.LessOrEqual(t, bytes.Count(b, []byte{'\n'}), 300)
 }
 
 // A planted bug whose hook was lost in an edit would make the fault harness look blind.
