@@ -79,7 +79,7 @@ systems_in() {
 	local names
 	names=$(awk -F '[ (]' -v call="\t$systems_call" '/^func / { name = $2 } index($0, call) == 1 { print name }' "$1"/*_test.go | paste -sd '|')
 	[ -n "$names" ] || return 0
-	# The long package tests take five times as long with the race detector, so only "make test-all" turns it on.
+	# The long package tests take up to four times as long with the race detector, so only "make test-all" turns it on.
 	if [ "${PENSTOCK_ALL:-}" = 1 ] && [[ $1 != ./test/* ]]; then
 		CGO_ENABLED=1 go_test "${race_flags[@]}" -count=1 -run "^($names)\$" "$1"
 	else
