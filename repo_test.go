@@ -105,6 +105,7 @@ var arrows = []arrow{
 	{"client", nil},
 	{"event", []string{"client/jsonscan"}},
 	{"internal/tool", with(base, "client")},
+	{"internal/testkit/testcluster", with(base, "client")},
 	{"internal", base},
 	{"wal", base},
 	{"fsm", base},

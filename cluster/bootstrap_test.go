@@ -21,6 +21,7 @@ import (
 	"penstock/cluster/uid"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 func (n *testNode) requireFatal(within time.Duration, code int) {
@@ -38,7 +39,7 @@ func TestSeedsMayStartInAnyOrderAndAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
 		nodes[2].start()
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			return strings.Contains(nodes[2].c.Status().Waiting, nodes[0].cfg.GossipAddr)
 		}, "the missing seed is named")
 		nodes[1].start()
@@ -62,7 +63,7 @@ func TestNodesWithDifferentSeedsFormNoCluster(t *testing.T) {
 		nodes := newTestNodes(t, 2)
 		nodes[1].cfg.Seeds = append([]string{"127.0.0.1:1"}, nodes[1].cfg.Seeds...)
 		startAll(nodes)
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			return strings.Contains(nodes[0].c.Status().Waiting, "was given other seeds: it alone has 127.0.0.1:1") &&
 				strings.Contains(nodes[1].c.Status().Waiting, "was given other seeds: it lacks 127.0.0.1:1")
 		}, "the difference is named")
@@ -138,7 +139,7 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 		// The two wiped nodes wait for the third, and name it.
 		nodes[0].start()
 		nodes[1].start()
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			return strings.Contains(nodes[0].c.Status().Waiting, nodes[2].cfg.GossipAddr)
 		}, "the third seed is named")
 		require.Empty(t, nodes[0].c.Status().ClusterID)
@@ -195,7 +196,7 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 		for range 2 { // incarnations the others learn of
 			victim.start()
 			awaitLeader(t, nodes...)
-			eventually(t, 5*time.Second, func() bool { return victim.c.Leader() != "" }, "back")
+			wait.Until(t, 5*time.Second, func() bool { return victim.c.Leader() != "" }, "back")
 			victim.stop()
 		}
 		require.NoError(t, os.RemoveAll(victim.dir))
@@ -217,7 +218,7 @@ func TestDirectoryCopyFromBeforeTheLastStartIsRejected(t *testing.T) {
 		victim := nodes[1]
 		known := func(incarnation uint64) {
 			t.Helper()
-			eventually(t, 10*time.Second, func() bool {
+			wait.Until(t, 10*time.Second, func() bool {
 				p, _ := nodes[0].c.replica.Peers.Get(victim.id)
 				return p.Incarnation == incarnation
 			}, "start %d is known", incarnation)
@@ -353,7 +354,7 @@ func TestNoVoteBeforeAMajorityResponded(t *testing.T) {
 			n.stop()
 		}
 		nodes[0].start()
-		eventually(t, 3*time.Second, func() bool { return strings.Contains(nodes[0].c.Status().Waiting, "majority of the voters") }, "it waits")
+		wait.Until(t, 3*time.Second, func() bool { return strings.Contains(nodes[0].c.Status().Waiting, "majority of the voters") }, "it waits")
 		require.Nil(t, nodes[0].c.view.instance())
 		ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
 		defer cancel()
@@ -374,7 +375,7 @@ func TestAnOldCopyThatStartsBeforeItsPeersIsRejected(t *testing.T) {
 		copied := filepath.Join(t.TempDir(), "copy")
 		copyDir(t, victim.dir, copied)
 		victim.start()
-		eventually(t, 20*time.Second, func() bool {
+		wait.Until(t, 20*time.Second, func() bool {
 			p, _ := witness.c.replica.Peers.Get(victim.id)
 			return p.Incarnation == 2
 		}, "the second start is not known")
@@ -384,7 +385,7 @@ func TestAnOldCopyThatStartsBeforeItsPeersIsRejected(t *testing.T) {
 		require.NoError(t, os.RemoveAll(victim.dir))
 		copyDir(t, copied, victim.dir)
 		victim.start()
-		eventually(t, 20*time.Second, func() bool { return victim.c.Status().Waiting != "" }, "it does not wait for peers")
+		wait.Until(t, 20*time.Second, func() bool { return victim.c.Status().Waiting != "" }, "it does not wait for peers")
 		witness.start()
 		victim.requireFatal(20*time.Second, datadir.ExitForeign)
 	})

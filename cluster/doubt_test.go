@@ -11,6 +11,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // A node's own stale tail may already be as long as the leader's log, so the length proves nothing.
@@ -49,14 +50,14 @@ func TestDoubtEndsOnlyWithTheLeadersOwnEntries(t *testing.T) {
 		t.Cleanup(let)
 		victim.log.cut = cut
 		victim.start()
-		eventually(t, 10*time.Second, func() bool { return victim.c.Leader() != "" }, "it hears the leader")
+		wait.Until(t, 10*time.Second, func() bool { return victim.c.Leader() != "" }, "it hears the leader")
 		require.True(t, victim.c.replica.InDoubt())
 		never(t, 4*doubtPause, func() bool { return !victim.c.replica.InDoubt() }, "its own old tail ended the doubt")
 		victim.log.mu.Lock()
 		victim.log.cut = nil
 		victim.log.mu.Unlock()
 		let()
-		eventually(t, 10*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "it stays in doubt")
+		wait.Until(t, 10*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "it stays in doubt")
 		awaitSame(t, leader, victim)
 	})
 }
@@ -68,7 +69,7 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 		nodes, leader := startCalm(t, 4)
 		others := otherNodes(nodes, leader)
 		learner, voter := others[0], others[1]
-		eventually(t, 10*time.Second, func() bool {
+		wait.Until(t, 10*time.Second, func() bool {
 			return leader.c.Demote(within(t, 3*time.Second), learner.id, true) == nil
 		}, "it has no vote")
 		doubt := func(n *testNode) {
@@ -77,7 +78,7 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 			n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1 << 40}
 			n.c.votes.mu.Unlock()
 			require.NoError(t, n.c.replica.Doubt.Raise(0, "a test"))
-			eventually(t, 10*time.Second, func() bool { r, _ := leader.c.view.reports.get(n.id); return r.InDoubt }, "%s says so", n.id)
+			wait.Until(t, 10*time.Second, func() bool { r, _ := leader.c.view.reports.get(n.id); return r.InDoubt }, "%s says so", n.id)
 		}
 		doubt(learner)
 		err := leader.c.Promote(within(t, 3*time.Second), learner.id)
@@ -88,7 +89,7 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 		err = leader.c.TransferTo(within(t, 3*time.Second), voter.id)
 		require.ErrorIs(t, err, ErrRejected)
 		require.ErrorContains(t, err, "in doubt")
-		eventually(t, 10*time.Second, func() bool { return leader.c.view.leaderTerm().successor() == others[2].id }, "the one that is in no doubt succeeds")
+		wait.Until(t, 10*time.Second, func() bool { return leader.c.view.leaderTerm().successor() == others[2].id }, "the one that is in no doubt succeeds")
 		leader.c.view.reports.mu.Lock()
 		r := leader.c.view.reports.byID[voter.id]
 		r.Self.LastIndex = 1 << 40 // whatever it has
@@ -99,11 +100,11 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 		require.Empty(t, leader.c.view.leaderTerm().successor())
 
 		require.NoError(t, learner.c.replica.Doubt.End())
-		eventually(t, 10*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), learner.id) == nil }, "it may vote again")
+		wait.Until(t, 10*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), learner.id) == nil }, "it may vote again")
 		for _, n := range others[1:] {
 			require.NoError(t, n.c.replica.Doubt.End())
 		}
-		eventually(t, 10*time.Second, func() bool { return leader.c.Transfer(within(t, 3*time.Second)) == nil }, "and lead")
+		wait.Until(t, 10*time.Second, func() bool { return leader.c.Transfer(within(t, 3*time.Second)) == nil }, "and lead")
 	})
 }
 
@@ -119,7 +120,7 @@ func TestADoubtEndsWithOneBarrierHoweverFarTheLogHadReached(t *testing.T) {
 		victim.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1} // of an earlier term, and lost since
 		victim.c.votes.mu.Unlock()
 		require.NoError(t, victim.c.replica.Doubt.Raise(1<<40, "a test"))
-		eventually(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
+		wait.Until(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
 		var e raft.Log
 		require.NoError(t, victim.log.GetLog(before+1, &e), "the doubt ended without a new entry")
 		require.Equal(t, raft.LogBarrier, e.Type)

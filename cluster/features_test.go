@@ -10,6 +10,7 @@ import (
 
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
@@ -27,7 +28,7 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 		n4 := newTestNode(t, "n4")
 		n4.cfg.Seeds, n4.cfg.FeatureMax = []string{leader.cfg.GossipAddr}, 2
 		n4.start()
-		eventually(t, busyPatience, func() bool {
+		wait.Until(t, busyPatience, func() bool {
 			err := join()
 			require.Error(t, err)
 			return strings.Contains(err.Error(), "allows at most 2")
@@ -36,14 +37,14 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 		n4.stop()
 		n4.cfg.FeatureMax = 3
 		n4.start()
-		eventually(t, busyPatience, func() bool {
+		wait.Until(t, busyPatience, func() bool {
 			_ = join() // the members show the result
 			members := leader.c.Members()
 			return len(members) == 4 && members[3].Health == HealthAlive && members[3].FeatureLimit() == 3
 		}, "n4 joins and reports")
 
 		n4.stop()
-		eventually(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
+		wait.Until(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
 	})
 }
 
@@ -78,7 +79,7 @@ func TestGossipCannotChangeTheFeatureLevelOfAMember(t *testing.T) {
 		startAll(nodes)
 		commit(t, "all three have met", nodes...)
 		observer := nodes[0].c
-		eventually(t, busyPatience, func() bool {
+		wait.Until(t, busyPatience, func() bool {
 			gossiped, _ := observer.gossip.node("n2")
 			return gossiped.FeatureMax == 9
 		}, "n1 has the gossip of n2")

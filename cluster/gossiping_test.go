@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 func (n *testNode) health(of string) Health {
@@ -43,26 +44,26 @@ func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
 		awaitLeader(t, nodes...)
 		for _, n := range nodes {
 			for _, of := range nodes {
-				eventually(t, 20*time.Second, func() bool { return n.health(of.id) == HealthAlive }, "%s sees %s alive", n.id, of.id)
+				wait.Until(t, 20*time.Second, func() bool { return n.health(of.id) == HealthAlive }, "%s sees %s alive", n.id, of.id)
 			}
 		}
-		eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "gossip carries the node's own info")
+		wait.Until(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "gossip carries the node's own info")
 
 		// A non-member with a single seed becomes visible to all nodes through gossip.
 		n4 := newTestNode(t, "n4")
 		n4.cfg.Seeds = []string{nodes[0].cfg.GossipAddr}
 		n4.start()
 		for _, n := range nodes {
-			eventually(t, 20*time.Second, func() bool {
+			wait.Until(t, 20*time.Second, func() bool {
 				out := n.c.Outsiders()
 				return len(out) == 1 && out[0].ID == "n4" && !out[0].Was && out[0].Health == HealthAlive
 			}, "%s knows n4", n.id)
-			eventually(t, 20*time.Second, func() bool { p, ok := n.c.replica.Peers.Get("n4"); return ok && p.Raft == n4.c.RaftAddr() }, "first hand")
+			wait.Until(t, 20*time.Second, func() bool { p, ok := n.c.replica.Peers.Get("n4"); return ok && p.Raft == n4.c.RaftAddr() }, "first hand")
 		}
 		nodes[2].stop() // it says goodbye
-		eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthLeft }, "left, %s", nodes[0].health("n3"))
+		wait.Until(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthLeft }, "left, %s", nodes[0].health("n3"))
 		nodes[2].start()
-		eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthAlive }, "back")
+		wait.Until(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthAlive }, "back")
 	})
 }
 
@@ -75,7 +76,7 @@ func TestNodeMayChangeItsAddressButADuplicateIDIsRejected(t *testing.T) {
 		startAll(nodes)
 		leader := awaitLeader(t, nodes...)
 		moved := followerOf(nodes, leader)
-		eventually(t, 20*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive")
+		wait.Until(t, 20*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive")
 		for range 2 { // clean, then once more at once
 			moved.stop()
 			moved.cfg.RaftAddr, moved.cfg.GossipAddr = bubble.FreeAddr(t), bubble.FreeAddr(t)
@@ -84,7 +85,7 @@ func TestNodeMayChangeItsAddressButADuplicateIDIsRejected(t *testing.T) {
 			commit(t, "moved", nodes...)
 			awaitSame(t, nodes...)
 			leader = awaitLeader(t, nodes...)
-			eventually(t, 15*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive at its new address")
+			wait.Until(t, 15*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive at its new address")
 			require.Less(t, time.Since(began), 15*time.Second)
 		}
 
@@ -94,7 +95,7 @@ func TestNodeMayChangeItsAddressButADuplicateIDIsRejected(t *testing.T) {
 		twin.start()
 		twin.requireFatal(15*time.Second, datadir.ExitForeign)
 		require.ErrorContains(t, twin.c.life.failure(), "under a new id")
-		eventually(t, 10*time.Second, func() bool {
+		wait.Until(t, 10*time.Second, func() bool {
 			return slices.ContainsFunc(nodes, func(n *testNode) bool { return n.rejected("conflict") > 0 })
 		}, "the conflict is counted")
 		commit(t, "undisturbed", nodes...)
@@ -116,7 +117,7 @@ func TestACopyOfADirectoryIsRejectedWhileItsOwnerRuns(t *testing.T) {
 		twin.log, twin.sm = &memLog{entries: nodes[1].log.entries}, &toySM{}
 		nodes[1].start()
 		awaitLeader(t, nodes...)
-		eventually(t, 10*time.Second, func() bool { return nodes[1].c.Leader() != "" }, "the owner is back")
+		wait.Until(t, 10*time.Second, func() bool { return nodes[1].c.Leader() != "" }, "the owner is back")
 		twin.start()
 		twin.requireFatal(15*time.Second, datadir.ExitInUse)
 		require.ErrorContains(t, twin.c.life.failure(), "copy of this directory")
@@ -150,7 +151,7 @@ func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
 	twin.log, twin.sm = &memLog{entries: slices.Clone(owner.log.entries)}, &toySM{}
 	owner.start()
 	known := func() replica.Peer { p, _ := nodes[0].c.replica.Peers.Get(owner.id); return p }
-	eventually(t, 10*time.Second, func() bool { return known().Incarnation == 2 }, "the owner is back")
+	wait.Until(t, 10*time.Second, func() bool { return known().Incarnation == 2 }, "the owner is back")
 	identity, err := os.ReadFile(filepath.Join(owner.dir, "identity"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(twin.dir, "identity"), identity, 0o600))
@@ -180,13 +181,13 @@ func TestStartingNodeWaitsForAResponseFromItsKnownAddress(t *testing.T) {
 		startAll(nodes)
 		commit(t, "x", nodes...)
 		moved := nodes[1]
-		eventually(t, 10*time.Second, func() bool { p, _ := nodes[0].c.replica.Peers.Get(moved.id); return p.Incarnation == 1 && p.Member }, "it is known")
+		wait.Until(t, 10*time.Second, func() bool { p, _ := nodes[0].c.replica.Peers.Get(moved.id); return p.Incarnation == 1 && p.Member }, "it is known")
 		moved.stop()
 		before := moved.cfg.GossipAddr
 		ln := bubble.Listen(t, before)
 		moved.cfg.GossipAddr = bubble.FreeAddr(t)
 		moved.start()
-		eventually(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "a response from "+before) }, "it waits")
+		wait.Until(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "a response from "+before) }, "it waits")
 		require.EqualValues(t, 1, moved.c.Status().Incarnation, "and has not appeared")
 		require.NoError(t, ln.Close())
 		commit(t, "y", nodes...)
@@ -208,8 +209,8 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 		outsider := newTestNode(t, "n4") // with no key it learns nothing
 		outsider.cfg.Seeds = []string{leader.cfg.GossipAddr}
 		outsider.start()
-		eventually(t, 10*time.Second, func() bool { return strings.Contains(outsider.c.Status().Waiting, "gossip key") }, "it is told why: %s", outsider.c.Status().Waiting)
-		eventually(t, 10*time.Second, func() bool { return leader.rejected("key") > 0 }, "counted")
+		wait.Until(t, 10*time.Second, func() bool { return strings.Contains(outsider.c.Status().Waiting, "gossip key") }, "it is told why: %s", outsider.c.Status().Waiting)
+		wait.Until(t, 10*time.Second, func() bool { return leader.rejected("key") > 0 }, "counted")
 		require.Empty(t, outsider.c.Status().ClusterID)
 		outsider.stop()
 
@@ -222,7 +223,7 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 		require.Error(t, leader.c.SetGossipKeys([][]byte{{1}}))
 		outsider.cfg.GossipKeys = [][]byte{second}
 		joinNode(t, outsider, leader)
-		eventually(t, 20*time.Second, func() bool { return leader.health("n4") == HealthAlive }, "gossip goes on under the new key")
+		wait.Until(t, 20*time.Second, func() bool { return leader.health("n4") == HealthAlive }, "gossip goes on under the new key")
 	})
 }
 
@@ -300,7 +301,7 @@ func TestIPv6AddressesAndNamesWork(t *testing.T) {
 	awaitSame(t, nodes...)
 	// The first node listens on IPv4 only and the others on IPv6 only. So their packets do not reach it, but streams
 	// and reports do.
-	eventually(t, 20*time.Second, func() bool { return nodes[1].health("n3") == HealthAlive && nodes[2].health("n2") == HealthAlive }, "alive over IPv6")
+	wait.Until(t, 20*time.Second, func() bool { return nodes[1].health("n3") == HealthAlive && nodes[2].health("n2") == HealthAlive }, "alive over IPv6")
 	for _, n := range nodes {
 		require.NotEqual(t, HealthUnknown, n.health("n1"))
 	}

@@ -25,6 +25,7 @@ import (
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/waitlock"
 )
 
@@ -400,17 +401,6 @@ func (n *testNode) wipe() {
 	n.log, n.sm = &memLog{}, &toySM{}
 }
 
-func eventually(t *testing.T, within time.Duration, cond func() bool, msg string, args ...any) {
-	t.Helper()
-	deadline := time.Now().Add(within)
-	for !cond() {
-		if time.Now().After(deadline) {
-			require.FailNow(t, fmt.Sprintf(msg, args...))
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
-
 // pause belongs into each loop that makes load. Work takes no virtual time, so such a loop could stop the clock.
 func pause() { time.Sleep(rand.N(20 * time.Millisecond)) }
 
@@ -426,7 +416,7 @@ func leaderOf(nodes ...*testNode) *testNode {
 func awaitLeader(t *testing.T, nodes ...*testNode) *testNode {
 	t.Helper()
 	var l *testNode
-	eventually(t, 15*time.Second, func() bool { l = leaderOf(nodes...); return l != nil }, "no leader within 15 s")
+	wait.Until(t, 15*time.Second, func() bool { l = leaderOf(nodes...); return l != nil }, "no leader within 15 s")
 	return l
 }
 
@@ -451,7 +441,7 @@ func startCalm(t *testing.T, n int) (nodes []*testNode, leader *testNode) {
 	calm(nodes)
 	startAll(nodes)
 	// A majority is enough for an election, so the last node may still be starting.
-	eventually(t, time.Minute, func() bool {
+	wait.Until(t, time.Minute, func() bool {
 		leader = leaderOf(nodes...)
 		return leader != nil && !slices.ContainsFunc(nodes, func(n *testNode) bool {
 			return !contact(leader, n.id) || n.c.Leader() != leader.id || len(n.sm.commands()) == 0
@@ -477,7 +467,7 @@ func followerOf(nodes []*testNode, leader *testNode) *testNode {
 
 func awaitSame(t *testing.T, nodes ...*testNode) {
 	t.Helper()
-	eventually(t, 10*time.Second, func() bool {
+	wait.Until(t, 10*time.Second, func() bool {
 		want := nodes[0].sm.commands()
 		for _, n := range nodes[1:] {
 			if !slices.Equal(n.sm.commands(), want) {

@@ -10,6 +10,7 @@ import (
 	"penstock/cluster/uid"
 	"penstock/internal/loop"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // The directory id is a node's only proof of identity, so other nodes must never learn it.
@@ -18,9 +19,9 @@ func TestNodeNeverRevealsAnotherNodesDirectoryID(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		asking := followerOf(nodes, leader)
-		eventually(t, 10*time.Second, func() bool { r, ok := leader.c.view.reports.get(asking.id); return ok && r.Self.ID != "" }, "reported")
+		wait.Until(t, 10*time.Second, func() bool { r, ok := leader.c.view.reports.get(asking.id); return ok && r.Self.ID != "" }, "reported")
 		victim := otherNodes(otherNodes(nodes, leader), asking)[0]
-		eventually(t, 10*time.Second, func() bool { _, ok := leader.c.view.reports.get(victim.id); return ok }, "the third node reported")
+		wait.Until(t, 10*time.Second, func() bool { _, ok := leader.c.view.reports.get(victim.id); return ok }, "the third node reported")
 		a := asking.c.joiner.ask(within(t, 5*time.Second), leader.cfg.GossipAddr)
 		require.NoError(t, a.err)
 		require.NotNil(t, a.You)
@@ -34,7 +35,7 @@ func TestNodeNeverRevealsAnotherNodesDirectoryID(t *testing.T) {
 			require.NotContains(t, text, uid.ID(victim.c.replica.Identity.Get().Directory).String())
 			require.NotContains(t, text, uid.ID(asking.c.replica.Identity.Get().Directory).String())
 		}
-		eventually(t, 20*time.Second, func() bool {
+		wait.Until(t, 20*time.Second, func() bool {
 			n, ok := asking.c.gossip.node(victim.id)
 			return ok && n.Directory == victim.c.replica.Identity.Get().Directory.Shown()
 		}, "gossip shows a hash")
@@ -49,11 +50,11 @@ func TestPeersMemoryCannotStopARunningNode(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		victim := followerOf(nodes, leader)
 		known := func() bool { p, _ := leader.c.replica.Peers.Get(victim.id); return !p.Directory.IsZero() && p.Member }
-		eventually(t, 10*time.Second, known, "it is known")
+		wait.Until(t, 10*time.Second, known, "it is known")
 		later := victim.c.net.self()
 		later.Incarnation += 5
 		require.NoError(t, leader.c.replica.Peers.UpdateFirstHand(later))
-		eventually(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.rejected("conflict") > 0 }, "it was told")
+		wait.Until(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.rejected("conflict") > 0 }, "it was told")
 		require.NoError(t, victim.c.life.failure())
 		victim.propose(t, "goes on")
 		awaitSame(t, nodes...)

@@ -21,6 +21,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/cluster/snapshot"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // storeBench is a snapshot store over a log in memory, with a state machine.
@@ -579,7 +580,7 @@ func TestOnlyATransferToANonvoterYieldsToAFullLog(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		others := otherNodes(nodes, leader)
 		nonvoter, voter := others[0], others[1]
-		eventually(t, 10*time.Second, func() bool {
+		wait.Until(t, 10*time.Second, func() bool {
 			return leader.c.Demote(within(t, 3*time.Second), nonvoter.id, true) == nil
 		}, "it has no vote")
 		mustYield := leader.c.replica.Floor.MustYield

@@ -18,6 +18,7 @@ import (
 	"penstock/cluster/snapshot"
 	"penstock/cluster/uid"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 func within(t *testing.T, d time.Duration) context.Context {
@@ -31,7 +32,7 @@ func requireSameLog(t *testing.T, a, b *memLog, from uint64) {
 	t.Helper()
 	last, _ := a.LastIndex()
 	// Equal state machines prove nothing about a configuration or a no-op after the last command.
-	eventually(t, 5*time.Second, func() bool { l, _ := b.LastIndex(); return l >= last }, "the log reaches %d", last)
+	wait.Until(t, 5*time.Second, func() bool { l, _ := b.LastIndex(); return l >= last }, "the log reaches %d", last)
 	for i := from; i <= last; i++ {
 		var ea, eb raft.Log
 		require.NoError(t, a.GetLog(i, &ea))
@@ -46,12 +47,12 @@ func joinNode(t *testing.T, node, via *testNode) {
 	t.Helper()
 	node.cfg.Seeds = via.cfg.Seeds
 	node.start()
-	eventually(t, 10*time.Second, func() bool { return node.c.Status().Outside }, "%s knows that it is no member yet", node.id)
-	eventually(t, 10*time.Second, func() bool {
+	wait.Until(t, 10*time.Second, func() bool { return node.c.Status().Outside }, "%s knows that it is no member yet", node.id)
+	wait.Until(t, 10*time.Second, func() bool {
 		err := via.c.AddNonvoter(within(t, 3*time.Second), node.id)
 		return err == nil
 	}, "add %s", node.id)
-	eventually(t, 15*time.Second, func() bool {
+	wait.Until(t, 15*time.Second, func() bool {
 		return via.c.Promote(within(t, 3*time.Second), node.id) == nil
 	}, "promote %s", node.id)
 	require.False(t, node.c.Status().Outside)
@@ -85,7 +86,7 @@ func TestJoinedNodeGetsEveryNeededEntryAndPassesItOn(t *testing.T) {
 		const floor = 25
 		leader.propose(t, fmt.Sprintf("floor:%d", floor))
 		takeSnapshots(t, nodes...)
-		eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == floor-2 }, "the log is cut behind the floor")
+		wait.Until(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == floor-2 }, "the log is cut behind the floor")
 		for i := range 20 {
 			leader.propose(t, fmt.Sprintf("b%d", i))
 		}
@@ -99,21 +100,21 @@ func TestJoinedNodeGetsEveryNeededEntryAndPassesItOn(t *testing.T) {
 		requireSameLog(t, leader.log, n4.log, floor)
 
 		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), "n4"))
-		eventually(t, 10*time.Second, n4.c.IsLeader, "n4 leads")
+		wait.Until(t, 10*time.Second, n4.c.IsLeader, "n4 leads")
 		for i := range 20 {
 			n4.propose(t, fmt.Sprintf("c%d", i))
 		}
 		n4.propose(t, "floor:35")
 		takeSnapshots(t, n4)
 		n4.propose(t, "d")
-		eventually(t, 5*time.Second, func() bool { b, _ := n4.log.Base(); return b == 33 }, "the log of n4 is cut behind the floor")
+		wait.Until(t, 5*time.Second, func() bool { b, _ := n4.log.Base(); return b == 33 }, "the log of n4 is cut behind the floor")
 
 		n5 := newTestNode(t, "n5")
 		joinNode(t, n5, n4)
 		awaitSame(t, n4, n5, leader)
 		require.Equal(t, 1, n5.log.resets, "exactly one installation")
 		requireSameLog(t, n4.log, n5.log, 35)
-		eventually(t, 5*time.Second, func() bool { return n4.c.replica.Floor.Pinned() == 0 }, "the transfer lets the floor go")
+		wait.Until(t, 5*time.Second, func() bool { return n4.c.replica.Floor.Pinned() == 0 }, "the transfer lets the floor go")
 
 		// A joined node starts again from its base, its snapshot and its log.
 		n5.stop()
@@ -179,7 +180,7 @@ func TestInstallBelowTheEndOfADivergentLogRestartsRaft(t *testing.T) {
 			}
 		}
 		takeSnapshots(t, up...)
-		eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == 18 }, "the log is cut behind the floor")
+		wait.Until(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == 18 }, "the log is cut behind the floor")
 		// The victim's entries were never committed, and reach far above the label.
 		victim.log.entries = victim.log.entries[:2]
 		victim.sm.state = toyState{}
@@ -210,7 +211,7 @@ func TestLostSnapshotsAndStateAreFetchedFromAPeer(t *testing.T) {
 		leader.propose(t, "after")
 		awaitSame(t, nodes...)
 		victim := nodes[1]
-		eventually(t, 5*time.Second, func() bool { b, _ := victim.log.Base(); return b == 18 }, "the log is cut behind the floor")
+		wait.Until(t, 5*time.Second, func() bool { b, _ := victim.log.Base(); return b == 18 }, "the log is cut behind the floor")
 		victim.stop()
 		require.NoError(t, os.RemoveAll(filepath.Join(victim.dir, "snapshots")))
 		victim.sm = &toySM{}
@@ -220,7 +221,7 @@ func TestLostSnapshotsAndStateAreFetchedFromAPeer(t *testing.T) {
 		awaitSame(t, nodes...)
 		require.Zero(t, victim.log.resets, "its own log goes on")
 		requireSameLog(t, nodes[0].log, victim.log, 20)
-		eventually(t, 5*time.Second, func() bool { return victim.c.Status().PayloadComplete }, "it caught up")
+		wait.Until(t, 5*time.Second, func() bool { return victim.c.Status().PayloadComplete }, "it caught up")
 	})
 }
 
@@ -242,9 +243,9 @@ func TestRaftRestartNeverRunsTwoInstances(t *testing.T) {
 		victim.log.stall = held
 		victim.log.mu.Unlock()
 		leader.propose(t, "held")
-		eventually(t, 5*time.Second, func() bool { return victim.c.replica.Log.Writing.Load() != 0 }, "its Raft is in StoreLogs, and cannot stop")
+		wait.Until(t, 5*time.Second, func() bool { return victim.c.replica.Log.Writing.Load() != 0 }, "its Raft is in StoreLogs, and cannot stop")
 		victim.c.askRebuild()
-		eventually(t, 5*time.Second, func() bool { return victim.c.view.instance() == nil }, "the old instance goes")
+		wait.Until(t, 5*time.Second, func() bool { return victim.c.view.instance() == nil }, "the old instance goes")
 		for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 			select {
 			case victim.c.gossip.news <- struct{}{}:
@@ -256,7 +257,7 @@ func TestRaftRestartNeverRunsTwoInstances(t *testing.T) {
 		victim.log.stall = nil
 		victim.log.mu.Unlock()
 		let()
-		eventually(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft restarts")
+		wait.Until(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft restarts")
 		leader.propose(t, "on it goes")
 		awaitSame(t, leader, victim)
 		require.False(t, victim.c.replica.InDoubt())
@@ -314,12 +315,12 @@ func TestLogFromBeforeTheLastCleanStopIsInDoubtWithoutWitnesses(t *testing.T) {
 		n3.log.entries, n3.sm = older, &toySM{}
 		n1.start()
 		n3.start()
-		eventually(t, 10*time.Second, func() bool { return n3.c.replica.InDoubt() }, "it does not notice")
+		wait.Until(t, 10*time.Second, func() bool { return n3.c.replica.InDoubt() }, "it does not notice")
 		never(t, 3*time.Second, func() bool { return leaderOf(n1, n3) != nil }, "a majority that lacks acknowledged entries has a leader")
 		n2.start()
 		awaitSame(t, n2, n1, n3)
 		require.Equal(t, want, n3.sm.commands()[:len(want)])
-		eventually(t, 10*time.Second, func() bool { return !n3.c.replica.InDoubt() }, "it stays in doubt")
+		wait.Until(t, 10*time.Second, func() bool { return !n3.c.replica.InDoubt() }, "it stays in doubt")
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // hashicorp/raft#695: a leader gets one heartbeat of a higher term and then an Apply. With the stock transport it
@@ -269,7 +270,7 @@ func TestLeaderLostAfterTheSendIsUnknown(t *testing.T) {
 		startAll(nodes)
 		leader := awaitLeader(t, nodes...)
 		follower := followerOf(nodes, leader)
-		eventually(t, 3*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
+		wait.Until(t, 3*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
 		follower.propose(t, "a")
 		stall := make(chan struct{})
 		leader.log.mu.Lock()
@@ -299,7 +300,7 @@ func TestLeaderWithAHangingWriteIsReplaced(t *testing.T) {
 		startAll(nodes)
 		leader := awaitLeader(t, nodes...)
 		leader.propose(t, "a")
-		eventually(t, 3*time.Second, leader.c.Lease().Valid, "the leader has a lease")
+		wait.Until(t, 3*time.Second, leader.c.Lease().Valid, "the leader has a lease")
 		stall := make(chan struct{})
 		leader.log.mu.Lock()
 		leader.log.stall = stall
@@ -387,8 +388,8 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 		leader := awaitLeader(t, nodes...)
 		_, ok := leader.c.Owners()
 		require.False(t, ok, "a new leader does not know the lease holders")
-		eventually(t, 5*time.Second, func() bool { _, ok := leader.c.Owners(); return ok }, "owners")
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool { _, ok := leader.c.Owners(); return ok }, "owners")
+		wait.Until(t, 5*time.Second, func() bool {
 			owners, _ := leader.c.Owners()
 			return len(owners) == 3 && !slices.ContainsFunc(owners, func(o OwnerNode) bool { return !o.Live || !o.Eligible || o.Silent > 2*time.Second })
 		}, "all three live and eligible")
@@ -410,12 +411,12 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 				require.False(t, victim.c.Lease().Valid())
 			}
 		}
-		eventually(t, 3*time.Second, func() bool {
+		wait.Until(t, 3*time.Second, func() bool {
 			owners, _ := leader.c.Owners()
 			return slices.ContainsFunc(owners, func(o OwnerNode) bool { return o.ID == victim.id && !o.Live && o.Silent >= 2*time.Second })
 		}, "the silent one is out")
 		victim.isolate(false, nodes...)
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			leader.c.Owners() // the caller polls, and the node returns between two polls
 			return victim.c.Lease().Valid()
 		}, "and comes back")

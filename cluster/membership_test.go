@@ -12,6 +12,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // A node that loses its vote or its membership may keep sending until its lease expires. Until then no other node gets
@@ -54,7 +55,7 @@ func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 		}
 		rest := nodes[:3]
 		leader = awaitLeader(t, rest...)
-		eventually(t, 10*time.Second, func() bool { return victim.c.Lease().Valid() }, "it has a lease")
+		wait.Until(t, 10*time.Second, func() bool { return victim.c.Lease().Valid() }, "it has a lease")
 		require.NoError(t, leader.c.Remove(within(t, 8*time.Second), victim.id, false))
 		select {
 		case err := <-told:
@@ -64,7 +65,7 @@ func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 		case <-time.After(20 * time.Second):
 			require.FailNow(t, "not told")
 		}
-		eventually(t, 5*time.Second, func() bool { return !victim.c.Lease().Valid() }, "it loses its lease")
+		wait.Until(t, 5*time.Second, func() bool { return !victim.c.Lease().Valid() }, "it loses its lease")
 		leader = awaitLeader(t, rest...)
 		term := leader.c.Status().Term
 		for range 20 {
@@ -81,7 +82,7 @@ func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 		victim.stop()
 		require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
 		victim.start()
-		eventually(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
+		wait.Until(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
 		awaitSame(t, nodes...)
 		require.Empty(t, told)
 	})
@@ -93,7 +94,7 @@ func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		others := otherNodes(nodes, leader)
 		for _, n := range others {
-			eventually(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it responds")
+			wait.Until(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it responds")
 		}
 		rejected := func(err error, why string) {
 			t.Helper()
@@ -110,7 +111,7 @@ func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 		leader.c.changing.Unlock()
 
 		others[1].stop()
-		eventually(t, 10*time.Second, func() bool { return !contact(leader, others[1].id) }, "it is dead")
+		wait.Until(t, 10*time.Second, func() bool { return !contact(leader, others[1].id) }, "it is dead")
 		rejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, true), "could never be committed")
 		rejected(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
 		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), leader.id), "it leads already")
@@ -118,7 +119,7 @@ func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 		commit(t, "two of two", leader, others[0])
 		rejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "one disk would hold the only copy")
 		require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
-		eventually(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
+		wait.Until(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
 	})
 }
 
@@ -130,7 +131,7 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRejected(t *testing.T) {
 		nodes, leader := startCalm(t, 4)
 		others := otherNodes(nodes, leader)
 		asked, gone := others[0], others[1]
-		eventually(t, 10*time.Second, func() bool { return asked.c.Leader() == leader.id }, "it knows the leader")
+		wait.Until(t, 10*time.Second, func() bool { return asked.c.Leader() == leader.id }, "it knows the leader")
 		came, deposed := make(chan struct{}), make(chan struct{})
 		leader.c.net.server.Handle(methodMember, peer.FewSlots, func(context.Context, string, []byte) ([]byte, error) {
 			close(came)
@@ -141,8 +142,8 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRejected(t *testing.T) {
 		go func() { response <- asked.c.Remove(within(t, 10*time.Second), gone.id, true) }()
 		<-came
 		require.NoError(t, leader.c.Remove(within(t, 5*time.Second), gone.id, true))
-		eventually(t, 10*time.Second, func() bool { return leader.c.TransferTo(within(t, 3*time.Second), asked.id) == nil }, "another is to lead")
-		eventually(t, 10*time.Second, asked.c.IsLeader, "it leads")
+		wait.Until(t, 10*time.Second, func() bool { return leader.c.TransferTo(within(t, 3*time.Second), asked.id) == nil }, "another is to lead")
+		wait.Until(t, 10*time.Second, asked.c.IsLeader, "it leads")
 		close(deposed)
 		err := <-response
 		require.NotErrorIs(t, err, ErrRejected)
@@ -157,7 +158,7 @@ func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		for _, n := range nodes {
-			eventually(t, 10*time.Second, func() bool {
+			wait.Until(t, 10*time.Second, func() bool {
 				_, reported := leader.c.view.reports.get(n.id)
 				return reported && (n == leader || contact(leader, n.id))
 			}, "it hears %s", n.id)
@@ -215,7 +216,7 @@ func contact(leader *testNode, id string) bool {
 // commit commits a command through the current leader, even if the leader changes meanwhile.
 func commit(t *testing.T, command string, nodes ...*testNode) {
 	t.Helper()
-	eventually(t, 20*time.Second, func() bool {
+	wait.Until(t, 20*time.Second, func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_, err := awaitLeader(t, nodes...).c.Propose(ctx, []byte(command))

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // A request for a change that is already in effect gets the same response as the change, from any node. Nothing is
@@ -18,7 +19,7 @@ func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 		leader.propose(t, "a")
 		follower := followerOf(nodes, leader)
 		awaitSame(t, nodes...)
-		eventually(t, 5*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
+		wait.Until(t, 5*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
 		before, _ := leader.log.LastIndex()
 		for _, n := range []*testNode{leader, follower} {
 			for _, x := range []struct {

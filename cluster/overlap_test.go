@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 	"penstock/wal"
@@ -158,7 +159,7 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	}()
 	<-h.begun
 	durable := leader.wal.Durable()
-	eventually(t, 5*time.Second, func() bool {
+	wait.Until(t, 5*time.Second, func() bool {
 		require.LessOrEqual(t, follower.c.view.instance().raft.CommitIndex(), durable, "no follower hears of it")
 		return leader.c.view.instance().raft.CommitIndex() > durable || leader.c.replica.Log.Silent()
 	}, "the follower gets the entry while the leader's fsync runs, and Raft on the leader counts both copies")
@@ -180,7 +181,7 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	require.Equal(t, before, leader.sm.commands())
 	require.Equal(t, before, follower.sm.commands())
 	require.Empty(t, response)
-	eventually(t, 10*time.Second, leader.c.replica.Log.Silent, "a leader whose fsync hangs falls silent, also in the background")
+	wait.Until(t, 10*time.Second, leader.c.replica.Log.Silent, "a leader whose fsync hangs falls silent, also in the background")
 
 	leader.cut(h)
 	require.Error(t, <-response)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // A returning node must not get its lease while its state is old. Its emitters may have moved, and it would send as
@@ -53,7 +54,7 @@ func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
 		old.stop()
 
 		var response []byte
-		eventually(t, 30*time.Second, func() bool {
+		wait.Until(t, 30*time.Second, func() bool {
 			return slices.ContainsFunc(others, func(n *testNode) bool {
 				var err error
 				response, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
@@ -72,7 +73,7 @@ func TestALeaseEndsForItsOwnerBeforeItEndsForTheLeader(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
 		grants := leader.c.view.leaderTerm().grants
 		for _, n := range nodes {
-			eventually(t, 5*time.Second, func() bool {
+			wait.Until(t, 5*time.Second, func() bool {
 				n.c.renew(t.Context(), leader.id)
 				live, _ := grants.state(n.id, time.Now(), time.Now())
 				return live && n.c.lease.Valid()
@@ -111,13 +112,13 @@ func TestNodeWithALeaseAndNoFreshReportKeepsItsEmitters(t *testing.T) {
 				other = n.id
 			}
 		}
-		eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "eligible")
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool { return state(other).Eligible }, "eligible")
+		wait.Until(t, 5*time.Second, func() bool {
 			leader.c.view.reports.age(other, reportFresh)
 			o := state(other)
 			return !o.Live && !o.Eligible && o.Silent < leader.c.cfg.LeaseTTL
 		}, "neither live nor long silent: the leader leaves its emitters where they are")
-		eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "its next report makes it eligible again")
+		wait.Until(t, 5*time.Second, func() bool { return state(other).Eligible }, "its next report makes it eligible again")
 	})
 }
 
@@ -140,7 +141,7 @@ func TestAppliedIndexReachesTheCommitIndexOnAnIdleCluster(t *testing.T) {
 		leader.propose(t, "a")
 		require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
 		next := awaitLeader(t, nodes...)
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			s := next.c.Status()
 			return s.CommitIndex > 0 && s.AppliedIndex == s.CommitIndex
 		}, "applied is commit")

@@ -15,6 +15,7 @@ import (
 	"penstock/cluster/peer"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // A linearizable read appends nothing to the log, on any node.
@@ -88,7 +89,7 @@ func TestAReadDoesNotJoinARoundUnderWay(t *testing.T) {
 		}
 
 		first := held.reads.join()
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			held.reads.mu.Lock()
 			defer held.reads.mu.Unlock()
 			return held.reads.next == nil
@@ -104,7 +105,7 @@ func TestAReadDoesNotJoinARoundUnderWay(t *testing.T) {
 			require.Fail(t, "the second read was served by requests that were sent before it came")
 		case <-time.After(100 * time.Millisecond):
 		}
-		eventually(t, 5*time.Second, func() bool {
+		wait.Until(t, 5*time.Second, func() bool {
 			accepted(time.Now())
 			select {
 			case <-second.done:

@@ -13,6 +13,7 @@ import (
 	"penstock/cluster/uid"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // fourWithOneToRemove starts four voters. n1 leads, and n4 goes on running after its removal.
@@ -30,14 +31,14 @@ func fourWithOneToRemove(t *testing.T) (nodes []*testNode, leader, victim *testN
 
 func lead(t *testing.T, n *testNode) {
 	t.Helper()
-	eventually(t, 30*time.Second, func() bool {
+	wait.Until(t, 30*time.Second, func() bool {
 		return n.c.TransferTo(within(t, 3*time.Second), n.id) == nil && n.c.IsLeader()
 	}, "%s does not lead", n.id)
 }
 
 func remove(t *testing.T, leader, victim *testNode) {
 	t.Helper()
-	eventually(t, 30*time.Second, func() bool { return leader.c.Remove(within(t, 5*time.Second), victim.id, true) == nil }, "not removed")
+	wait.Until(t, 30*time.Second, func() bool { return leader.c.Remove(within(t, 5*time.Second), victim.id, true) == nil }, "not removed")
 }
 
 // heartbeat sends one over a pooled connection, or else a new one. Its term is too old to change anything.
@@ -48,7 +49,7 @@ func heartbeat(from, to *testNode) error {
 
 func awaitRaft(t *testing.T, n *testNode) {
 	t.Helper()
-	eventually(t, 30*time.Second, func() bool { return n.c.view.instance() != nil }, "Raft does not start on %s", n.id)
+	wait.Until(t, 30*time.Second, func() bool { return n.c.view.instance() != nil }, "Raft does not start on %s", n.id)
 }
 
 func TestARemovedNodeIsRejected(t *testing.T) {
@@ -98,7 +99,7 @@ func TestARemovedNodesHelloStopsNobody(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, leader, victim := fourWithOneToRemove(t)
 		remove(t, leader, victim)
-		eventually(t, 10*time.Second, func() bool { return !leader.c.replica.Peers.Configured(victim.id) }, "the removal is not applied")
+		wait.Until(t, 10*time.Second, func() bool { return !leader.c.replica.Peers.Configured(victim.id) }, "the removal is not applied")
 		for name, lie := range map[string]func(*hello){
 			"you are removed":            func(h *hello) { h.ConfigIndex, h.Voters, h.Members = 1<<40, []string{victim.id}, []string{victim.id} },
 			"your cluster was recovered": func(h *hello) { h.Supersedes = []uid.ID{h.ClusterID} },
@@ -148,7 +149,7 @@ func TestAFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) 
 		cut := func(name string) bool { return name == away.id }
 		leader.c.net.blocked.Store(&cut)
 		away.start()
-		eventually(t, 20*time.Second, func() bool { return away.c.net.isRemoved(victim.id) }, "it still trusts the removed node")
+		wait.Until(t, 20*time.Second, func() bool { return away.c.net.isRemoved(victim.id) }, "it still trusts the removed node")
 		require.True(t, away.c.replica.Peers.Configured(victim.id))
 		leader.c.net.blocked.Store(nil)
 		awaitRaft(t, away)
@@ -158,7 +159,7 @@ func TestAFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) 
 
 		away.stop()
 		require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
-		eventually(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
+		wait.Until(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
 		lead(t, victim)
 		away.start()
 		victim.propose(t, "n4 leads")

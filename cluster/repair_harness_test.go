@@ -18,6 +18,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )
@@ -180,7 +181,7 @@ func fill(t *testing.T, plain []*testNode, prefix string, n int) {
 	t.Helper()
 	for i := range n {
 		command := fmt.Appendf(nil, "%s%d %0400d", prefix, i, i)
-		eventually(t, 30*time.Second, func() bool {
+		wait.Until(t, 30*time.Second, func() bool {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			_, err := awaitLeader(t, plain...).c.Propose(ctx, command)
@@ -200,7 +201,7 @@ func requireCommands(t *testing.T, want []string, nodes ...*walNode) {
 	t.Helper()
 	for _, n := range nodes {
 		var got, logged []string
-		eventually(t, 15*time.Second, func() bool {
+		wait.Until(t, 15*time.Second, func() bool {
 			got, logged = n.sm.commands(), n.logged()
 			return slices.Equal(got, want) && slices.Equal(logged, want)
 		}, "%s does not get the committed commands: %s", n.id, lazily(func() string {

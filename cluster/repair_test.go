@@ -19,6 +19,7 @@ import (
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/seeds"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 	"penstock/wal"
 )
 
@@ -58,7 +59,7 @@ func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 		for _, n := range nodes[:2] {
 			n.start()
 		}
-		eventually(t, 10*time.Second, func() bool {
+		wait.Until(t, 10*time.Second, func() bool {
 			return nodes[0].c.view.instance() != nil && nodes[1].c.view.instance() != nil
 		}, "patience ends, and Raft starts muzzled")
 		for _, n := range nodes[:2] {
@@ -71,7 +72,7 @@ func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 		require.Equal(t, nodes[2].id, awaitLeader(t, plain...).id, "only the whole one may lead")
 		requireCommands(t, want, nodes...)
 		for _, n := range nodes {
-			eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
+			wait.Until(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
 		}
 		fill(t, plain, "after", 1)
 	})
@@ -95,7 +96,7 @@ func TestEntryLostEverywhereIsGivenUpOnlyWithAllNodesUpAndAnAlarm(t *testing.T) 
 		awaitLeader(t, plain...)
 		forced := 0.0
 		for _, n := range nodes {
-			eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
+			wait.Until(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
 			forced += testutil.ToFloat64(n.c.metrics.doubtElections)
 		}
 		require.Positive(t, forced)
@@ -161,7 +162,7 @@ func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 		nodes[1].start()
 		nodes[2].start()
 		awaitLeader(t, plain...)
-		eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "it stays in doubt")
+		wait.Until(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "it stays in doubt")
 		fill(t, plain, "after", 2)
 		awaitSame(t, plain...)
 		now := nodes[1].sm.commands()
@@ -200,7 +201,7 @@ func TestRepairResumesAfterACrashAtEachStep(t *testing.T) {
 					n.crash, n.before = step, before
 					err := n.open()
 					if err == nil {
-						eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil || n.log.dead.Load() }, "neither repaired nor crashed")
+						wait.Until(t, 10*time.Second, func() bool { return n.c.view.instance() != nil || n.log.dead.Load() }, "neither repaired nor crashed")
 						if !n.log.dead.Load() {
 							break
 						}
@@ -275,7 +276,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 			awaitLeader(t, plain...)
 			requireCommands(t, want, nodes...)
 			for _, n := range nodes {
-				eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "round %d: %s stays in doubt", round, n.id)
+				wait.Until(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "round %d: %s stays in doubt", round, n.id)
 			}
 			stopAll(nodes)
 		}
@@ -299,7 +300,7 @@ func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {
 			// The peer remembers this node's last index, which is reported every second.
 			last, err := nodes[0].wal.LastIndex()
 			require.NoError(t, err)
-			eventually(t, 10*time.Second, func() bool {
+			wait.Until(t, 10*time.Second, func() bool {
 				p, ok := nodes[1].c.replica.Peers.Get("n1")
 				return ok && p.LastIndex >= last
 			}, "never told")
@@ -319,12 +320,12 @@ func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {
 			}
 			nodes[1].start()
 			if what == "state lost too" {
-				eventually(t, 10*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it does not start")
+				wait.Until(t, 10*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it does not start")
 				nodes[2].start()
 			}
 			awaitLeader(t, plain...)
 			requireCommands(t, want, nodes...)
-			eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
+			wait.Until(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
 		})
 	}
 }
@@ -356,14 +357,14 @@ func TestRestoredOlderLogIsComparedEvenAfterARepair(t *testing.T) {
 		nodes[0].sm = &toySM{}
 		nodes[2].start()
 		nodes[0].start()
-		eventually(t, 20*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it is repaired and starts")
+		wait.Until(t, 20*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it is repaired and starts")
 		require.Empty(t, nodes[0].wal.Damage())
 		require.True(t, nodes[0].c.replica.InDoubt())
 		never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil }, "a majority that lacks committed entries has a leader")
 		nodes[1].start()
 		awaitLeader(t, plain...)
 		requireCommands(t, want, nodes...)
-		eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
+		wait.Until(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
 	})
 }
 
@@ -411,7 +412,7 @@ func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
 		awaitLeader(t, plain...)
 		hangs := bubble.Listen(t, "127.0.0.1:0") // it accepts no connection
 		n := nodes[0]
-		eventually(t, 10*time.Second, func() bool {
+		wait.Until(t, 10*time.Second, func() bool {
 			_, second := n.c.view.reports.get("n2")
 			_, third := n.c.view.reports.get("n3")
 			return second && third
@@ -478,7 +479,7 @@ func TestAStopWhileRaftWaitsForARepairIsClean(t *testing.T) {
 // requireCleanStop closes the node while a reader waits for its lost entry.
 func (n *walNode) requireCleanStop() {
 	n.t.Helper()
-	eventually(n.t, 10*time.Second, n.log.met.Load, "the lost entry is never read")
+	wait.Until(n.t, 10*time.Second, n.log.met.Load, "the lost entry is never read")
 	require.NoError(n.t, n.c.Close())
 	n.c = nil
 	require.Empty(n.t, n.fatals)
@@ -503,7 +504,7 @@ func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 		require.Empty(t, n.fatals)
 		require.Contains(t, n.c.Status().Waiting, "space")
 		n.log.full.Store(false)
-		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is space, and it does not start")
+		wait.Until(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is space, and it does not start")
 		require.False(t, n.c.replica.InDoubt())
 		require.Empty(t, n.wal.Damage())
 		requireCommands(t, want, nodes...)
@@ -523,7 +524,7 @@ func TestNoLogLeadsThatEndsBeforeTheStatesOfNodesInDoubt(t *testing.T) {
 			n.start()
 		}
 		for _, n := range nodes {
-			eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "%s does not start", n.id)
+			wait.Until(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "%s does not start", n.id)
 		}
 		never(t, 3*time.Second, func() bool { return leaderOf(plain...) != nil }, "the leader's log lacks applied entries")
 		for _, n := range nodes {

@@ -12,6 +12,7 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/internal/certs"
+	"penstock/internal/testkit/wait"
 )
 
 // useTLS gives each node a certificate from a new CA, for its next start.
@@ -58,7 +59,7 @@ func startHealing(t *testing.T, size int) *healing {
 
 func (h *healing) await(what string, cond func() bool) {
 	h.t.Helper()
-	eventually(h.t, time.Minute, cond, "%s", what)
+	wait.Until(h.t, time.Minute, cond, "%s", what)
 }
 
 func (h *healing) leader() (n *testNode) {

@@ -12,6 +12,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // countedLog counts reads. Its entries have one type, except where a test puts a command or damage.
@@ -80,7 +81,7 @@ func TestAnIdleNodeIsNotBehindItsBarriers(t *testing.T) {
 		for _, n := range nodes {
 			_, err := n.c.ReadIndex(within(t, 5*time.Second))
 			require.NoError(t, err, "a read behind them")
-			eventually(t, 5*time.Second, func() bool {
+			wait.Until(t, 5*time.Second, func() bool {
 				s := n.c.Status()
 				applied, _ := n.sm.Applied()
 				return s.CommitIndex > applied+90 && s.AppliedIndex == s.CommitIndex && !s.Behind && s.Ready
@@ -91,7 +92,7 @@ func TestAnIdleNodeIsNotBehindItsBarriers(t *testing.T) {
 				n.stop()
 			}
 		}
-		eventually(t, 10*time.Second, func() bool { return leader.c.Status().Leader == "" }, "no majority")
+		wait.Until(t, 10*time.Second, func() bool { return leader.c.Status().Leader == "" }, "no majority")
 		s := leader.c.Status()
 		require.False(t, s.Behind)
 		require.Equal(t, s.CommitIndex, s.AppliedIndex)
@@ -109,7 +110,7 @@ func TestAReportFromBeforeARestartDoesNotLowerAMembersIncarnation(t *testing.T) 
 		beforeRestart := n1.c.net.self()
 		n1.stop()
 		n1.start()
-		eventually(t, busyPatience, func() bool { return n1.c.Status().Ready }, "n1 is back")
+		wait.Until(t, busyPatience, func() bool { return n1.c.Status().Ready }, "n1 is back")
 
 		n1.c.view.reports.put(report{Self: beforeRestart, heard: time.Now()})
 		members := n1.c.Members()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // storyPatience limits each step. It only matters when a story fails.
@@ -170,7 +171,7 @@ func (s *story) write(command string) {
 // leader waits for a leader with a working disk.
 func (s *story) leader() *Cluster {
 	var leader *testNode
-	eventually(s.t, storyPatience, func() bool {
+	wait.Until(s.t, storyPatience, func() bool {
 		leader = leaderOf(s.nodes...)
 		return leader != nil && s.hung[leader] == nil
 	}, "no leader")
@@ -190,7 +191,7 @@ func (s *story) node(id string) *testNode {
 
 func (s *story) await(try func() error) {
 	var err error
-	eventually(s.t, storyPatience, func() bool { err = try(); return err == nil },
+	wait.Until(s.t, storyPatience, func() bool { err = try(); return err == nil },
 		"%s", lazily(func() string { return err.Error() }))
 }
 

@@ -12,6 +12,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // wallsOff gives each node a wall clock with an offset that the test can change.
@@ -58,7 +59,7 @@ func TestTheClustersTimeFollowsNoWallClock(t *testing.T) {
 		holds("the clocks are set right")
 		transfer := func() {
 			t.Helper()
-			eventually(t, 20*time.Second, func() bool {
+			wait.Until(t, 20*time.Second, func() bool {
 				l := leaderOf(nodes...)
 				return l != nil && l.c.Transfer(within(t, 3*time.Second)) == nil
 			}, "another node leads")
@@ -92,7 +93,7 @@ func TestEachNodeReportsItsWrongWallClock(t *testing.T) {
 		commit(t, "x", nodes...)
 		leader := awaitLeader(t, nodes...)
 		for _, n := range nodes {
-			eventually(t, 20*time.Second, func() bool { // a true report may come between the two
+			wait.Until(t, 20*time.Second, func() bool { // a true report may come between the two
 				for _, other := range nodes {
 					if other != n {
 						n.c.view.reports.put(report{Self: replica.Peer{ID: other.id}, Wall: time.Now().Add(time.Hour).UnixNano(), heard: time.Now().Add(2 * time.Second)})
@@ -106,7 +107,7 @@ func TestEachNodeReportsItsWrongWallClock(t *testing.T) {
 		for _, n := range nodes[1:] {
 			n.stop()
 		}
-		eventually(t, 20*time.Second, func() bool { return testutil.ToFloat64(nodes[0].c.metrics.clockDeviation) == 0 }, "of voters that are silent nothing is known")
+		wait.Until(t, 20*time.Second, func() bool { return testutil.ToFloat64(nodes[0].c.metrics.clockDeviation) == 0 }, "of voters that are silent nothing is known")
 	})
 }
 

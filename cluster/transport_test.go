@@ -12,6 +12,7 @@ import (
 
 	"penstock/cluster/hraft"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 )
 
 // A follower that was away gets a backlog far above one request, in pieces.
@@ -72,7 +73,7 @@ func TestRequestCommitsNothingAfterItsLastEntry(t *testing.T) {
 		send(term+1, last+1, "")
 		require.Equal(t, last, to.c.view.instance().raft.CommitIndex())
 		send(term+1, last+1, "committed in its place")
-		eventually(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "the entries that the request covers are applied")
+		wait.Until(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "the entries that the request covers are applied")
 		require.Equal(t, append(before, "committed in its place"), to.sm.commands())
 	})
 }
@@ -88,7 +89,7 @@ func TestSnapshotsAreTakenByTheBytesOfTheLog(t *testing.T) {
 		for range 4 {
 			// A snapshot is due when the new log is as large as the state. This state holds every command ever proposed.
 			before := n.c.Status().SnapshotIndex
-			eventually(t, 20*time.Second, func() bool {
+			wait.Until(t, 20*time.Second, func() bool {
 				for range 30 {
 					n.propose(t, strings.Repeat("x", 1000))
 				}
@@ -143,7 +144,7 @@ func TestAVoteIsNotLostToAConnectionFromBeforeARestart(t *testing.T) {
 		wg.Wait()
 		to.stop()
 		to.start()
-		eventually(t, 10*time.Second, func() bool { return to.c.view.instance() != nil }, "Raft does not start")
+		wait.Until(t, 10*time.Second, func() bool { return to.c.view.instance() != nil }, "Raft does not start")
 		require.NoError(t, ask())
 	})
 }
@@ -158,9 +159,9 @@ func TestANodeThatWasAwayIsSentEntriesAsSoonAsItIsBack(t *testing.T) {
 		startAll(nodes)
 		leader, away := outage(t, nodes)
 		away.start()
-		eventually(t, 10*time.Second, func() bool { return away.c.view.instance() != nil }, "Raft does not start")
+		wait.Until(t, 10*time.Second, func() bool { return away.c.view.instance() != nil }, "Raft does not start")
 		back := time.Now()
-		eventually(t, 10*time.Second, func() bool { return len(away.sm.commands()) == len(leader.sm.commands()) }, "it does not catch up")
+		wait.Until(t, 10*time.Second, func() bool { return len(away.sm.commands()) == len(leader.sm.commands()) }, "it does not catch up")
 		took := time.Since(back)
 		t.Logf("caught up %s after its Raft started", took.Round(time.Millisecond))
 		require.Less(t, took, 2*time.Second)

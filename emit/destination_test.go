@@ -14,6 +14,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/wait"
 )
 
 // behaviour is one row of the table: the destination's behaviour and the expected result.
@@ -138,15 +139,16 @@ func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 	}
 	stopBad := bad.startWith(badConfig, webhookSink(t, badConfig))
 	stopGood := good.startWith(goodConfig, webhookSink(t, goodConfig))
-	eventually(t, "it ends", func() bool { return bad.kind(1) != 0 })
-	eventually(t, "the second emitter delivers", func() bool {
+	wait.Until(t, wait.Limit, func() bool { return bad.kind(1) != 0 }, "it ends")
+	wait.Until(t, wait.Limit, func() bool {
 		for seq := range uint64(20) {
 			if good.kind(seq+1) != delivery.Delivered {
 				return false
 			}
 		}
 		return true
-	})
+	}, "the second emitter delivers")
+
 	noError(t, stopBad)
 	noError(t, stopGood)
 
@@ -191,14 +193,15 @@ func TestAMovedAddressIsFoundAgain(t *testing.T) {
 	w.add(1)
 	cfg := quick("http://localhost:" + port + "/hook/it")
 	stop := w.startWith(cfg, webhookSink(t, cfg))
-	eventually(t, "delivered", func() bool { return w.kind(1) == delivery.Delivered })
+	wait.Until(t, wait.Limit, func() bool { return w.kind(1) == delivery.Delivered }, "delivered")
 	first.Close()
 	w.add(1)
-	eventually(t, "it fails", func() bool {
+	wait.Until(t, wait.Limit, func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.prior[2].Attempts > 0
-	})
+	}, "it fails")
+
 	next := "127.0.0.1" // the name's other address, where it has one
 	if all, _ := net.LookupHost("localhost"); slices.Contains(all, "::1") {
 		next = "::1"
@@ -210,6 +213,6 @@ func TestAMovedAddressIsFoundAgain(t *testing.T) {
 	second.Listener = l
 	second.Start()
 	defer second.Close()
-	eventually(t, "delivered", func() bool { return w.kind(2) == delivery.Delivered })
+	wait.Until(t, wait.Limit, func() bool { return w.kind(2) == delivery.Delivered }, "delivered")
 	noError(t, stop)
 }

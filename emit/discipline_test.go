@@ -14,6 +14,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/wait"
 )
 
 // Each test here rules out one common mistake in message delivery. Three more are tested elsewhere: dedup per producer in
@@ -51,7 +52,7 @@ func TestAtLeastOnceNeedsAnIdempotentConsumer(t *testing.T) {
 	cfg := quick(web.URL + "/hook/it")
 	cfg.Emitter.IdempotentBy = "none"
 	stop := w.startWith(cfg, webhookSink(t, cfg))
-	eventually(t, "delivered", func() bool { return w.kind(1) == delivery.Delivered })
+	wait.Until(t, wait.Limit, func() bool { return w.kind(1) == delivery.Delivered }, "delivered")
 	noError(t, stop)
 	got := server.Received("it")
 	require.Len(t, got, 3)

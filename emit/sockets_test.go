@@ -21,6 +21,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -74,11 +75,6 @@ func (g *receiver) count(id string) int {
 	return g.counts[id]
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	require.Eventually(t, ok, 30*time.Second, 5*time.Millisecond, what)
-}
-
 func TestRejectedEventsEndAndTheOthersArrive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
@@ -106,9 +102,9 @@ func TestRejectedEventsEndAndTheOthersArrive(t *testing.T) {
 			}
 			return true
 		}
-		eventually(t, "the 18 arrive", func() bool { return ended(7, 13) })
+		wait.Until(t, wait.Limit, func() bool { return ended(7, 13) }, "the 18 arrive")
 		require.Less(t, time.Since(began), 5*time.Second)
-		eventually(t, "all end", func() bool { return ended() })
+		wait.Until(t, wait.Limit, func() bool { return ended() }, "all end")
 		time.Sleep(time.Minute)
 		noError(t, stop)
 		for seq := uint64(1); seq <= 20; seq++ {
@@ -190,7 +186,7 @@ func TestEveryRetryCarriesTheSameIDs(t *testing.T) { // P6
 		}
 		cfg := quick(g.URL)
 		stop := w.startWith(cfg, webhookSink(t, cfg))
-		eventually(t, "delivered", func() bool { return w.kind(10) == delivery.Delivered && w.kind(1) == delivery.Delivered })
+		wait.Until(t, wait.Limit, func() bool { return w.kind(10) == delivery.Delivered && w.kind(1) == delivery.Delivered }, "delivered")
 		noError(t, stop)
 		for id, seen := range g.hooks {
 			require.Len(t, seen, 1, "%s was sent under %v", id, seen)
@@ -207,18 +203,19 @@ func TestClosedPortIsRetriedUntilItOpens(t *testing.T) {
 	w.add(1)
 	cfg := quick("http://" + address)
 	stop := w.startWith(cfg, webhookSink(t, cfg))
-	eventually(t, "a failed attempt is reported", func() bool {
+	wait.Until(t, wait.Limit, func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.prior[1].Attempts >= 2
-	})
+	}, "a failed attempt is reported")
+
 	w.set(func() { require.Equal(t, delivery.ClassTransient, w.prior[1].Class) })
 	l, err = net.Listen("tcp", address)
 	require.NoError(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = server.Serve(l) }()
 	defer server.Close()
-	eventually(t, "delivered", func() bool { return w.kind(1) == delivery.Delivered })
+	wait.Until(t, wait.Limit, func() bool { return w.kind(1) == delivery.Delivered }, "delivered")
 	noError(t, stop)
 }
 
@@ -240,7 +237,7 @@ func TestRetryAfterDelaysTheNextAttempt(t *testing.T) {
 		cfg := quick(g.URL)
 		cfg.Emitter.Retry.Backoff.Max = spec.Duration(10 * time.Second)
 		stop := w.startWith(cfg, webhookSink(t, cfg))
-		eventually(t, "delivered", func() bool { return w.kind(1) == delivery.Delivered })
+		wait.Until(t, wait.Limit, func() bool { return w.kind(1) == delivery.Delivered }, "delivered")
 		noError(t, stop)
 		require.InDelta(t, 1.1, at[1].Sub(at[0]).Seconds(), 0.3)
 	})
@@ -266,7 +263,7 @@ func TestWorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
 		stopBad := bad.startWith(badConfig, webhookSink(t, badConfig))
 		began := time.Now()
 		stopOK := ok.startWith(okConfig, webhookSink(t, okConfig))
-		eventually(t, "all delivered", func() bool { return ok.kind(300) == delivery.Delivered })
+		wait.Until(t, wait.Limit, func() bool { return ok.kind(300) == delivery.Delivered }, "all delivered")
 		require.Less(t, time.Since(began), 5*time.Second)
 		noError(t, stopOK)
 		noError(t, stopBad)
@@ -311,7 +308,7 @@ func TestSeriesComeFromConfigurationAndGoWithTheEmitter(t *testing.T) {
 	go func() {
 		done <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: NewTarget(cfg, w, w, m), Metrics: m})
 	}()
-	eventually(t, "delivered", func() bool { return testutil.ToFloat64(m.outcomes.WithLabelValues("ch", "em", "delivered")) == 50 })
+	wait.Until(t, wait.Limit, func() bool { return testutil.ToFloat64(m.outcomes.WithLabelValues("ch", "em", "delivered")) == 50 }, "delivered")
 	families, err := reg.Gather()
 	require.NoError(t, err)
 	attempts := map[string]float64{}

@@ -12,6 +12,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -74,7 +75,7 @@ func startReceiver(dir string) (receiver *launch.Process, address string, err er
 	if receiver, err = self(dir, "receiver", "receiver", ports[0]); err != nil {
 		return nil, "", err
 	}
-	err = eventually(10*time.Second, "a receiver", func() error {
+	err = wait.Poll(10*time.Second, "a receiver", func() error {
 		c, err := net.Dial("tcp", ports[0])
 		if err == nil {
 			c.Close()
@@ -177,7 +178,7 @@ func (p *penstock) withEmitters(ctx context.Context, name, emitters string, load
 	if err != nil {
 		return sent{}, err
 	}
-	return s, eventually(2*time.Minute, "all of "+name+" delivered", func() error { return allDelivered(ctx, c, name, "") })
+	return s, wait.Poll(2*time.Minute, "all of "+name+" delivered", func() error { return allDelivered(ctx, c, name, "") })
 }
 
 var errPending = errors.New("deliveries are pending")
@@ -254,6 +255,6 @@ func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (fl
 	if err := pause(false); err != nil {
 		return 0, err
 	}
-	err = eventually(time.Minute, "19 emitters of "+name, func() error { return allDelivered(ctx, c, name, "e0") })
+	err = wait.Poll(time.Minute, "19 emitters of "+name, func() error { return allDelivered(ctx, c, name, "e0") })
 	return time.Since(begin).Seconds(), err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/client"
+	"penstock/internal/testkit/wait"
 )
 
 const (
@@ -93,7 +94,7 @@ func (r filterRow) measure(ctx context.Context, o options, p *penstock, receiver
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.PutOptions{Discard: true}) }()
 	settled := func() error { return r.settled(ctx, c) }
-	if err := eventually(time.Minute, "owners", settled); err != nil {
+	if err := wait.Poll(time.Minute, "owners", settled); err != nil {
 		return filterRun{}, err
 	}
 	before, err := usageOf(p.nodes)
@@ -101,7 +102,7 @@ func (r filterRow) measure(ctx context.Context, o options, p *penstock, receiver
 		return filterRun{}, err
 	}
 	begin, requests := time.Now(), max(1, int(o.seconds*float64(r.requests)))
-	if err := errors.Join(sendTenants(ctx, c, requests), eventually(time.Minute, "all events resolved", settled)); err != nil {
+	if err := errors.Join(sendTenants(ctx, c, requests), wait.Poll(time.Minute, "all events resolved", settled)); err != nil {
 		return filterRun{}, err
 	}
 	seconds, events := time.Since(begin).Seconds(), float64(requests*filterSenders*filterBatch)

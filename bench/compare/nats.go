@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -67,7 +68,7 @@ func (n *natsSystem) start(dir string) error {
 		}
 		n.nodes = append(n.nodes, p)
 	}
-	return eventually(time.Minute, "a stream of three replicas", func() error {
+	return wait.Poll(time.Minute, "a stream of three replicas", func() error {
 		nc, err := nats.Connect("nats://" + n.clients[0])
 		if err != nil {
 			return err

@@ -10,9 +10,10 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/testkit/launch"
-
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/wait"
 )
 
 // postgres is one PostgreSQL server with default settings, so each commit has an fsync, and an outbox table.
@@ -49,7 +50,7 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 		db.pool.Close()
 		return nil, err
 	}
-	err = eventually(30*time.Second, "PostgreSQL", func() error {
+	err = wait.Poll(30*time.Second, "PostgreSQL", func() error {
 		_, err := db.pool.Exec(ctx, `CREATE TABLE outbox (id bigserial PRIMARY KEY, created timestamptz DEFAULT now(), data bytea)`)
 		return err
 	})

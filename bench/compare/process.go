@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"penstock/internal/testkit/launch"
 
@@ -124,19 +123,4 @@ func diskWritten(dir string) (int64, error) {
 	}
 	sectors, err := strconv.ParseInt(fields[6], 10, 64)
 	return sectors * 512, err
-}
-
-// eventually repeats f until it returns nil.
-func eventually(within time.Duration, what string, f func() error) error {
-	deadline := time.Now().Add(within)
-	for {
-		err := f()
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("not within %s: %s: %w", within, what, err)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
 }

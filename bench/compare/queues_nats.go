@@ -8,6 +8,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
+
+	"penstock/internal/testkit/wait"
 )
 
 // natsQueue is a work queue with three replicas and one pull consumer.
@@ -26,7 +28,7 @@ func rivalQueue(ctx context.Context, o options, n note) error {
 				return err
 			}
 			defer nc.Close()
-			if err := eventually(time.Minute, "a work queue", func() error { return q.join(ctx, nc) }); err != nil {
+			if err := wait.Poll(time.Minute, "a work queue", func() error { return q.join(ctx, nc) }); err != nil {
 				return err
 			}
 		}

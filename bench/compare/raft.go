@@ -12,12 +12,13 @@ import (
 	"path/filepath"
 	"time"
 
-	"penstock/internal/testkit/launch"
-
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	raftwal "github.com/hashicorp/raft-wal"
+
+	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/wait"
 )
 
 // raftSystem is bare hashicorp/raft. Each message is one entry, and the state machine keeps nothing. A socket
@@ -47,7 +48,7 @@ func (r *raftSystem) start(dir string) error {
 		}
 		r.nodes = append(r.nodes, p)
 	}
-	return eventually(time.Minute, "a leader", func() error {
+	return wait.Poll(time.Minute, "a leader", func() error {
 		c, err := r.leader()
 		if err == nil {
 			c.Close()

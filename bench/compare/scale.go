@@ -19,6 +19,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/wait"
 )
 
 // measureScale shows how cost grows with what is stored or declared. It measures this build alone, and each step once on
@@ -122,7 +123,7 @@ func (s *scaled) declareMany(ctx context.Context, first, end int) error {
 	if err := forEach(first, end, func(i int) error { return s.declare(ctx, channelName(i), "") }); err != nil {
 		return err
 	}
-	return eventually(time.Minute, "an owner for the last emitter", func() error {
+	return wait.Poll(time.Minute, "an owner for the last emitter", func() error {
 		_, err := s.owners(ctx, channelName(end-1))
 		return err
 	})
@@ -184,7 +185,7 @@ func (s *scaled) restart(ctx context.Context, node int, signal syscall.Signal) (
 		return 0, err
 	}
 	defer own.Close()
-	err = eventually(5*time.Minute, "the node is ready", func() error { return own.Ready(ctx) })
+	err = wait.Poll(5*time.Minute, "the node is ready", func() error { return own.Ready(ctx) })
 	return time.Since(began), err
 }
 

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"penstock/client"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -46,7 +47,7 @@ func (s *scaled) steadyLoads(ctx context.Context) error {
 }
 
 func (s *scaled) awaitDelivered(ctx context.Context, channel string) error {
-	return eventually(time.Minute, "all events are delivered", func() error {
+	return wait.Poll(time.Minute, "all events are delivered", func() error {
 		ledger, err := s.api.Ledger(ctx, channel)
 		for _, e := range ledger.Emitters {
 			if e.Pending > 0 {
@@ -94,7 +95,7 @@ func (s *scaled) placement(ctx context.Context) error {
 		return err
 	}
 	most := 0
-	err := eventually(2*time.Minute, "six emitters on the restarted node", func() error {
+	err := wait.Poll(2*time.Minute, "six emitters on the restarted node", func() error {
 		most = 0
 		returned := 0
 		for i := range channels {
@@ -245,12 +246,12 @@ func (s *scaled) failOver(ctx context.Context) error {
 	killed := time.Now()
 	s.nodes[slices.Index(s.http, leader.HTTP)].Kill()
 	err = forEach(0, wideCluster, func(i int) error {
-		return eventually(time.Minute, "an event is accepted", func() error { return s.post(ctx, channelName(i), `"`+markAwaited+`"`) })
+		return wait.Poll(time.Minute, "an event is accepted", func() error { return s.post(ctx, channelName(i), `"`+markAwaited+`"`) })
 	})
 	if err != nil {
 		return err
 	}
-	return eventually(2*time.Minute, "every emitter delivers", func() error {
+	return wait.Poll(2*time.Minute, "every emitter delivers", func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if len(s.arrived) < wideCluster {
@@ -312,7 +313,7 @@ func (s *scaled) fill(ctx context.Context, events int) error {
 			for part := range slices.Chunk(random, randomBytes) {
 				lines = append(hex.AppendEncode(append(lines, '"'), part), '"', '\n')
 			}
-			return eventually(time.Minute, "a request is accepted", func() error { return s.post(ctx, channelName(0), string(lines)) })
+			return wait.Poll(time.Minute, "a request is accepted", func() error { return s.post(ctx, channelName(0), string(lines)) })
 		})
 	}
 	return senders.Wait()

@@ -11,6 +11,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -148,7 +149,7 @@ func (s singleRun) ownedRoutes(ctx context.Context, c running) (onLeader, onFoll
 			return onLeader, onFollower, err
 		}
 	}
-	err = eventually(time.Minute, "an emitter on each node", func() error {
+	err = wait.Poll(time.Minute, "an emitter on each node", func() error {
 		var owners []string
 		for i := range routes {
 			l, err := c.leader.Ledger(ctx, fmt.Sprint("owned", i))
@@ -200,7 +201,7 @@ func (s singleRun) idleEmitters(ctx context.Context, c running) error {
 			return err
 		}
 	}
-	err := eventually(time.Minute, "an owner for the last emitter", func() error {
+	err := wait.Poll(time.Minute, "an owner for the last emitter", func() error {
 		l, err := c.leader.Ledger(ctx, fmt.Sprint("idle", emitters-1))
 		if err == nil && l.Emitters[0].Owner == "" {
 			err = errors.New("it has none")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"penstock/client"
+	"penstock/internal/testkit/wait"
 )
 
 // threeFields is the measured transform, as a member of an emitter in JSON.
@@ -90,7 +91,7 @@ func (r transformRow) measure(ctx context.Context, o options, p *penstock, recei
 		}
 		return err
 	}
-	if err := eventually(time.Minute, "an owner", delivered); err != nil {
+	if err := wait.Poll(time.Minute, "an owner", delivered); err != nil {
 		return 0, err
 	}
 	before, err := usageOf(p.nodes)
@@ -98,7 +99,7 @@ func (r transformRow) measure(ctx context.Context, o options, p *penstock, recei
 		return 0, err
 	}
 	requests := max(1, int(o.seconds*30))
-	if err := errors.Join(sendTenants(ctx, c, requests), eventually(time.Minute, "all events delivered", delivered)); err != nil {
+	if err := errors.Join(sendTenants(ctx, c, requests), wait.Poll(time.Minute, "all events delivered", delivered)); err != nil {
 		return 0, err
 	}
 	after, err := usageOf(p.nodes)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,80 +13,41 @@ import (
 
 	"penstock/client"
 	"penstock/event"
-	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
 )
 
 // cluster is three real nodes without tokens.
 type cluster struct {
-	*client.Client
-	t         *testing.T
-	binary    string
-	nodes     []launch.Node
-	addresses []string
-	processes []*launch.Process
+	*testcluster.Cluster
+	t   *testing.T
+	api *client.Client
 }
 
-// startCluster adds more to the configuration of each node.
-func startCluster(t *testing.T, more string) *cluster {
-	binary, err := launch.Binary()
-	require.NoError(t, err)
-	nodes, err := launch.LayOut(t.TempDir(), "clients", 3, func(string) string { return "wal: {segment_bytes: 4MiB}\n" + more })
-	require.NoError(t, err)
-	c := &cluster{t: t, binary: binary, nodes: nodes, processes: make([]*launch.Process, len(nodes))}
-	t.Cleanup(func() {
-		for _, p := range c.processes {
-			p.Kill()
-		}
-	})
-	for i, n := range nodes {
-		c.addresses = append(c.addresses, n.HTTP)
-		c.start(i)
-	}
-	c.Client = connect(t, c.addresses...)
-	c.leader()
-	return c
+// startCluster adds settings to the configuration of each node.
+func startCluster(t *testing.T, settings string) *cluster {
+	c := testcluster.Start(t, testcluster.Options{Settings: settings})
+	return &cluster{Cluster: c, t: t, api: c.Client()}
 }
 
-func connect(t *testing.T, addresses ...string) *client.Client {
-	c, err := client.New(client.Config{Addresses: addresses})
-	require.NoError(t, err)
-	t.Cleanup(c.Close)
-	return c
-}
-
-func (c *cluster) start(node int) {
-	var err error
-	c.processes[node], err = c.nodes[node].Start(c.binary)
-	require.NoError(c.t, err)
-}
-
-// leader waits until all nodes are ready.
-func (c *cluster) leader() (node int) {
-	for _, address := range c.addresses {
-		one := connect(c.t, address)
-		require.Eventually(c.t, func() bool { return one.Ready(c.t.Context()) == nil }, patience, 25*time.Millisecond)
-	}
-	require.Eventually(c.t, func() bool {
-		status, err := c.Cluster(c.t.Context())
-		node = slices.IndexFunc(c.nodes, func(n launch.Node) bool { return n.ID == status.Leader })
-		return err == nil && node >= 0
-	}, patience, 25*time.Millisecond)
-	return node
+// leader waits until all nodes are ready, and returns the one that leads.
+func (c *cluster) leader() *testcluster.Node {
+	c.WaitReady()
+	return testcluster.Leader(c.t, c.Nodes)
 }
 
 // put declares a channel that is ordered by key. more has further members of its spec.
 func (c *cluster) put(name, more string) {
 	spec := fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":"key","dedup":{"window":"1h"}%s}`, name, more)
 	require.NoError(c.t, client.Retry{For: patience}.Do(c.t.Context(), func() error {
-		_, err := c.PutChannel(c.t.Context(), name, json.RawMessage(spec), client.PutOptions{})
+		_, err := c.api.PutChannel(c.t.Context(), name, json.RawMessage(spec), client.PutOptions{})
 		return err
 	}))
 }
 
 // read returns all committed events of a channel, without their text.
 func (c *cluster) read(channel string) (events []client.TailEvent) {
-	one := connect(c.t, c.addresses[0])
+	one := c.Nodes[0].Client()
 	require.NoError(c.t, client.Retry{For: patience}.Do(c.t.Context(), func() error {
 		_, err := one.Ledger(c.t.Context(), channel) // makes the node catch up
 		return err
@@ -106,7 +66,7 @@ func TestEachRejectionOfARealNodeFailsOneEvent(t *testing.T) {
 	valid := command{Key: "k", Data: map[string]int{"n": 1}}
 	for _, language := range allLanguages {
 		c.put(language, `,"types":["t"],"schema":{"type":"object"}`)
-		d := open(t, language, command{Addresses: c.addresses, Channel: language})
+		d := open(t, language, command{Addresses: c.Addresses(), Channel: language})
 		var want []string
 		var rejected []int
 		for i, invalid := range []command{
@@ -139,7 +99,7 @@ func TestEachRejectionOfARealNodeFailsOneEvent(t *testing.T) {
 
 		c.put(language, `,"types":["t"],"on_invalid":"poison"`)
 		c.read(language) // now the first node knows the change
-		d = open(t, language, command{Addresses: c.addresses[:1], Channel: language})
+		d = open(t, language, command{Addresses: c.Addresses()[:1], Channel: language})
 		require.True(t, d.expect(d.enqueue(command{Key: "k", Type: "other"}), committed).Poisoned)
 		require.False(t, d.expect(d.enqueue(valid), committed).Poisoned)
 	}
@@ -154,9 +114,9 @@ func TestEachRealNodeAcceptsTheMostLinesThatFitIntoABody(t *testing.T) {
 	for range event.DefaultEvents {
 		body = fmt.Appendf(body, "%.40s\n", rand.Text()+rand.Text())
 	}
-	for _, address := range c.addresses {
+	for _, n := range c.Nodes {
 		began := time.Now()
-		result, err := connect(t, address).Send(t.Context(), "logs", body, "text/plain",
+		result, err := n.Client().Send(t.Context(), "logs", body, "text/plain",
 			client.SendOptions{Header: http.Header{"Penstock-Key": {"web1"}}})
 		require.NoError(t, err)
 		require.Equal(t, event.DefaultEvents, result.Accepted)

@@ -153,7 +153,7 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 		events, kills = 100_000, 10
 	}
 	c := startCluster(t, "")
-	proxy := newSaboteur(t, c.addresses)
+	proxy := newSaboteur(t, c.Addresses())
 	var writers []*writer
 	for _, language := range allLanguages {
 		for _, channel := range []string{language, language + "-hasty"} {
@@ -164,7 +164,7 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 	}
 	for round := range kills {
 		leader := c.leader()
-		kill := sync.OnceFunc(c.processes[leader].Kill)
+		kill := sync.OnceFunc(leader.Kill)
 		var writing sync.WaitGroup
 		for i, w := range writers {
 			writing.Go(func() {
@@ -181,8 +181,8 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 				w.peak = w.peakMiB()
 			}
 		}
-		<-c.processes[leader].Done()
-		c.start(leader)
+		<-leader.Process().Done()
+		leader.Start()
 	}
 	for _, w := range writers {
 		require.Empty(t, w.do(command{Op: "close"}).Error)

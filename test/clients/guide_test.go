@@ -59,7 +59,7 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 	c.put("demo", "")
 	text, err := os.ReadFile("../../docs/guides/sending.md")
 	require.NoError(t, err)
-	guide := strings.NewReplacer("/path/to/penstock", repository(t), "127.0.0.1:7070", c.addresses[0]).Replace(string(text))
+	guide := strings.NewReplacer("/path/to/penstock", repository(t), "127.0.0.1:7070", c.Addresses()[0]).Replace(string(text))
 	clientPath := reflect.TypeFor[client.Client]().PkgPath()
 	projects := map[string]struct{ create, file, run string }{
 		"go": {"go mod init example.com/shop", "main.go",

@@ -20,6 +20,7 @@ import (
 	"penstock/internal/testkit/agekey"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/wait"
 )
 
 const backupFile = "deploy/compose/backup.yml"
@@ -101,7 +102,7 @@ func TestComposeIsRestoredFromABucketAsPrinted(t *testing.T) {
 	last := decode[struct {
 		Index uint64 `json:"last_index"`
 	}](p, p.must(p.run("", []string{p.leader()}, "cluster", "status", "-o", "json"))).Index
-	eventually(t, patience, "the events are in the bucket", func() error {
+	wait.For(t, "the events are in the bucket", func() error {
 		out, err := p.run("", nil, "status", "-o", "json")
 		var saved uint64
 		if m := regexp.MustCompile(`"saved_index": *(\d+)`).FindStringSubmatch(out); m != nil {

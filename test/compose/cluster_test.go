@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 const channel = `channels:
@@ -85,7 +86,7 @@ func (s *sent) through(n int, at ...string) {
 // waitHealthy waits until the engine reports that the file's health checks pass.
 func (p *project) waitHealthy() {
 	p.t.Helper()
-	eventually(p.t, patience, "three healthy containers", func() error {
+	wait.For(p.t, "three healthy containers", func() error {
 		for _, n := range nodes {
 			if s := p.inspect(n, "{{.State.Health.Status}}"); s != "healthy" {
 				return fmt.Errorf("%s is %s", n, s)
@@ -107,7 +108,7 @@ func (p *project) applyChannel() {
 func (p *project) leader(at ...string) string {
 	p.t.Helper()
 	var leader string
-	eventually(p.t, patience, "a leader", func() error {
+	wait.For(p.t, "a leader", func() error {
 		out, err := p.run("", at, "cluster", "status", "--output", "json")
 		if err != nil {
 			return err
@@ -137,7 +138,7 @@ func (p *project) killWhile(s *sent) {
 		_, err := p.run(lines, nil, "send", "orders", "--batch-events", "10")
 		done <- err
 	}()
-	eventually(p.t, patience, "the send is under way", func() error {
+	wait.For(p.t, "the send is under way", func() error {
 		if n := p.accepted(); n < before+50 {
 			return fmt.Errorf("%d of %d accepted", n, before)
 		}
@@ -160,7 +161,7 @@ func (p *project) cutOff(s *sent) (maybe int) {
 	p.must(p.docker("network", "disconnect", network, id))
 	require.Equal(p.t, "0", p.inspect(leader, "{{len .NetworkSettings.Networks}}"), "the disconnection must have had an effect")
 	s.through(200, rest...)
-	eventually(p.t, patience, "the others have elected", func() error {
+	wait.For(p.t, "the others have elected", func() error {
 		if p.leader(rest...) == leader {
 			return fmt.Errorf("%s still leads", leader)
 		}
@@ -201,7 +202,7 @@ func (p *project) ledger() (ledger, error) {
 func (p *project) accepted() int {
 	p.t.Helper()
 	var l ledger
-	eventually(p.t, patience, "the ledger", func() (err error) {
+	wait.For(p.t, "the ledger", func() (err error) {
 		l, err = p.ledger()
 		return err
 	})
@@ -212,7 +213,7 @@ func (p *project) accepted() int {
 func (p *project) check(s *sent, maybe int) {
 	p.t.Helper()
 	var first []int
-	eventually(p.t, patience, "all nodes show the same", func() error {
+	wait.For(p.t, "all nodes show the same", func() error {
 		first = p.tail(nodes[0]) // again, since the event without a response may still have been on its way
 		for _, node := range nodes[1:] {
 			if got := p.tail(node); !slices.Equal(first, got) {
@@ -229,7 +230,7 @@ func (p *project) check(s *sent, maybe int) {
 	for n := range s.next {
 		require.True(p.t, seen[n] || n == maybe, "event %d was acknowledged and is not there", n)
 	}
-	eventually(p.t, patience, "everything is delivered", func() error {
+	wait.For(p.t, "everything is delivered", func() error {
 		l, err := p.ledger()
 		if err != nil {
 			return err
@@ -246,7 +247,7 @@ func (p *project) tail(node string) []int {
 	p.t.Helper()
 	var list []int
 	want := p.accepted()
-	eventually(p.t, patience, node+" shows everything", func() error {
+	wait.For(p.t, node+" shows everything", func() error {
 		out, err := p.run("", []string{node}, "tail", "orders", "--output", "json")
 		if err != nil {
 			return err

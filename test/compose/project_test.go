@@ -172,17 +172,3 @@ func decode[T any](p *project, out string) T {
 	require.NoError(p.t, json.Unmarshal([]byte(out), &v), out)
 	return v
 }
-
-// eventually asks until f is content.
-func eventually(t *testing.T, within time.Duration, what string, f func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(within); ; time.Sleep(100 * time.Millisecond) {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			require.FailNow(t, "not within "+within.String()+": "+what, "%v", err)
-		}
-	}
-}

@@ -14,6 +14,8 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 func (s *story) controlJob(*testing.T) {
@@ -39,7 +41,7 @@ func (s *story) deadLetters(t *testing.T) {
 
 	billing, err := s.api.Emitter(t.Context(), "orders", "billing")
 	require.NoError(t, err)
-	other := s.nodes[slices.IndexFunc(s.nodes, func(n launch.Node) bool { return n.ID != billing.Ledger.Owner })]
+	other := s.Nodes[slices.IndexFunc(s.Nodes, func(n *testcluster.Node) bool { return n.ID != billing.Ledger.Owner })]
 	b.open(consoleOf(other) + "dead-letters?type=order.refunded") // the session holds at every node
 	b.press("#group", "Export")
 	records, err := os.ReadFile(b.downloaded(".ndjson"))
@@ -77,7 +79,7 @@ func (s *story) oneEvent(t *testing.T) {
 	b := s.b
 	sent := s.send(t, "orders", "order.created", "c-'again'", 1)
 	b.open(s.home + "event?channel=orders&position=" + sent.Position.String())
-	eventually(t, "the event is delivered", func() error {
+	wait.For(t, "the event is delivered", func() error {
 		if b.open(s.home + "event?channel=orders&position=" + sent.Position.String()); !strings.Contains(b.text(), "Send again…") {
 			return fmt.Errorf("the page says: %s", b.text())
 		}
@@ -216,7 +218,7 @@ func (s *story) editSpec(t *testing.T) {
 	b.shows("orders is now at version 2")
 	s.lastKey.Store("")
 	s.send(t, "orders", "order.created", "c-1", 1)
-	eventually(t, "the edit has kept the value that it could not see", func() error {
+	wait.For(t, "the edit has kept the value that it could not see", func() error {
 		if key := s.lastKey.Load(); key != webhookKey {
 			return fmt.Errorf("the destination got the key %q", key)
 		}
@@ -258,7 +260,7 @@ func (s *story) members(t *testing.T) {
 
 	b.click("#joiners", "Join n4")
 	b.shows("n4 has joined")
-	eventually(t, "n4 has caught up, and gets a vote", func() error {
+	wait.For(t, "n4 has caught up, and gets a vote", func() error {
 		b.open(s.home + "cluster")
 		b.comesToShow("Give it a vote")
 		if b.click("#member-n4", "Give it a vote"); !strings.Contains(b.text(), "n4 is a voter") {

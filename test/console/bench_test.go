@@ -17,6 +17,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 )
 
 var benchEvents = flag.Int("events", 10_000_000, "events in the log of BenchmarkPages; one in 50 becomes a dead letter")
@@ -26,7 +27,7 @@ func BenchmarkPages(b *testing.B) {
 	s := openShop(b, startCluster(b))
 	refund := s.grow(b, *benchEvents)
 	jar, _ := cookiejar.New(nil) // never fails
-	tab := tab{&http.Client{Jar: jar}, consoleOf(s.nodes[1])}
+	tab := tab{&http.Client{Jar: jar}, consoleOf(s.Nodes[1])}
 	response, err := tab.client.PostForm(tab.home+"login", url.Values{"token": {rootToken}})
 	require.NoError(b, err)
 	response.Body.Close()
@@ -81,7 +82,7 @@ func (s *shop) grow(t testing.TB, events int) (refund apitype.SentEvent) {
 		s.awaitEmitter(t, "orders", "billing", func(e apitype.Emitter) bool { return e.Ledger.Pending <= 2000 })
 	}
 	s.awaitEmitter(t, "orders", "billing", func(e apitype.Emitter) bool { return e.Ledger.Pending == 0 })
-	eventually(t, "the groups add up to the ledger", func() error {
+	wait.For(t, "the groups add up to the ledger", func() error {
 		groups, err := s.api.Groups(t.Context(), apitype.Selector{})
 		require.NoError(t, err)
 		var sum uint64
@@ -134,7 +135,7 @@ func (t tab) watch(b *testing.B, n int) {
 
 // cpu returns the time for which all nodes together have run. See proc_pid_stat(5).
 func (c *cluster) cpu(t testing.TB) (sum time.Duration) {
-	for _, p := range c.processes {
+	for _, p := range c.Nodes {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid()))
 		require.NoError(t, err)
 		var user, system time.Duration

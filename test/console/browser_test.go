@@ -15,6 +15,8 @@ import (
 	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/wait"
 )
 
 // browser is one tab of Chromium.
@@ -129,7 +131,7 @@ func (b *browser) shows(texts ...string) {
 // until waits for a condition in the page, which may be loading meanwhile.
 func (b *browser) until(condition string) {
 	b.t.Helper()
-	eventually(b.t, condition, func() error {
+	wait.For(b.t, condition, func() error {
 		if ok, err := try[bool](b, "Boolean("+condition+")"); ok || err != nil {
 			return err
 		}
@@ -198,7 +200,7 @@ func (b *browser) logIn(console, token string) {
 // downloaded waits for a complete file, and returns its path.
 func (b *browser) downloaded(suffix string) (path string) {
 	b.t.Helper()
-	eventually(b.t, "a download of *"+suffix, func() error {
+	wait.For(b.t, "a download of *"+suffix, func() error {
 		found, err := filepath.Glob(filepath.Join(b.downloads, "*"+suffix))
 		if len(found) == 0 {
 			return errors.Join(err, errors.New(b.text()))

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,13 +15,15 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/testcluster"
 	"penstock/internal/testkit/testissuer"
+	"penstock/internal/testkit/wait"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
 
 // patience limits every wait. No test relies on it being short.
-const patience = time.Minute
+const patience = wait.Limit
 
 const (
 	rootToken   = "pst_the-token-of-root-in-this-test-0123456789"
@@ -67,17 +68,16 @@ func (bank) Read(context.Context, *plugin.ReadRequest) (*plugin.SourceBatch, err
 
 // cluster is three real nodes with tokens and an issuer.
 type cluster struct {
-	t         testing.TB
-	dir       string
-	nodes     []launch.Node
-	processes map[string]*launch.Process
-	issuer    *testissuer.Issuer
-	proxy     string // the address that startProxy listens on
-	api       *client.Client
+	*testcluster.Cluster
+	t      testing.TB
+	dir    string // holds the files that write creates
+	issuer *testissuer.Issuer
+	proxy  string // the address that startProxy listens on
+	api    *client.Client
 }
 
 func startCluster(t testing.TB) *cluster {
-	c := &cluster{t: t, dir: t.TempDir(), processes: map[string]*launch.Process{}, issuer: testissuer.Start(t), proxy: launch.FreeAddr(t)}
+	c := &cluster{t: t, dir: t.TempDir(), issuer: testissuer.Start(t), proxy: launch.FreeAddr(t)}
 	tokens := c.write("tokens.yaml", fmt.Sprintf(`tokens:
   - {name: ada, hash: "sha256:%x", allow: [admin, operator, "producer:*", "consumer:*"]}
   - {name: vera, hash: "sha256:%x", allow: [viewer]}
@@ -89,24 +89,18 @@ oidc:
 	}
 	self, err := os.Executable()
 	require.NoError(t, err)
-	more := fmt.Sprintf(`wal: {segment_bytes: 4MiB}
-dead_letter: {scan: 1h} # a scheduled replay would change the counts
-plugins: {executables: ["bank=%s"]}
+	settings := fmt.Sprintf(`plugins: {executables: ["bank=%s"]}
 auth: {tokens: "${file:%s}", issuer: %q, issuer_ca: %q, audience: %s, name_claim: email}
 console: {url: "http://%s%s/console", client_secret: "${file:%s}"}
 `, self, tokens, c.issuer.URL, c.issuer.CAFile, testissuer.Audience, c.proxy, prefix, c.write("secret", c.issuer.ClientSecret()))
-	c.nodes, err = launch.LayOut(c.dir, "shop-eu", 3, func(string) string { return more })
-	require.NoError(t, err)
-	var addresses []string
-	for _, n := range c.nodes {
-		c.start(n)
-		addresses = append(addresses, n.HTTP)
-	}
-	for _, address := range addresses {
-		node := c.client(address)
-		eventually(t, address+" is ready", func() error { return node.Ready(t.Context()) })
-	}
-	c.api = c.client(addresses...)
+
+	c.Cluster = testcluster.Start(t, testcluster.Options{
+		Name:     "shop-eu",
+		Settings: settings,
+		Env:      []string{"PENSTOCK_DEAD_LETTER_SCAN=1h"}, // A scheduled replay would change the counts.
+		Token:    rootToken,
+	})
+	c.api = c.Client()
 	return c
 }
 
@@ -123,51 +117,26 @@ func (c *cluster) client(addresses ...string) *client.Client {
 	return api
 }
 
-func (c *cluster) start(n launch.Node) {
-	binary, err := launch.Binary()
-	require.NoError(c.t, err)
-	p, err := n.Start(binary)
-	require.NoError(c.t, err)
-	c.processes[n.ID] = p
-	c.t.Cleanup(func() {
-		p.Kill()
-		if log, _ := os.ReadFile(n.Log); c.t.Failed() {
-			c.t.Logf("--- log of %s\n%s", n.ID, log[max(0, len(log)-1500):])
-		}
-	})
-}
-
 // startOutsider starts n4, which knows the seeds but is no member.
 func (c *cluster) startOutsider() {
-	first, base := c.nodes[0], filepath.Join(c.dir, "n4")
-	config, err := os.ReadFile(first.Config)
-	require.NoError(c.t, err)
-	_, shared, _ := strings.Cut(string(config), "\n")
-	own := fmt.Sprintf("node: {id: n4, data_dir: %q, http: %q, raft: %q, gossip: %q}\n", base, launch.FreeAddr(c.t), launch.FreeAddr(c.t), launch.FreeAddr(c.t))
-	c.start(launch.Node{ID: "n4", Config: c.write("n4.yaml", own+shared), Log: base + ".log"})
+	n := c.NewNode("n4")
+	n.WriteConfig(c.Seeds)
+	n.Start()
 }
 
 // roles returns the leader and the followers among the first three nodes.
-func (c *cluster) roles(t testing.TB) (leader launch.Node, followers []launch.Node) {
-	eventually(t, "a leader", func() error {
-		view, err := c.api.Cluster(t.Context())
-		leader, followers = launch.Node{}, nil
-		for _, n := range c.nodes {
-			if n.ID == view.Leader {
-				leader = n
-			} else {
-				followers = append(followers, n)
-			}
+func (c *cluster) roles(t testing.TB) (leader *testcluster.Node, followers []*testcluster.Node) {
+	members := c.Nodes[:3]
+	leader = testcluster.Leader(t, members)
+	for _, n := range members {
+		if n != leader {
+			followers = append(followers, n)
 		}
-		if leader.ID == "" {
-			return errors.Join(err, errors.New("none is known"))
-		}
-		return nil
-	})
+	}
 	return leader, followers
 }
 
-func consoleOf(n launch.Node) string { return "http://" + n.HTTP + "/console/" }
+func consoleOf(n *testcluster.Node) string { return "http://" + n.HTTP + "/console/" }
 
 // startProxy starts nginx as docs/operate/console.md has it. Each request goes to the next node.
 func (c *cluster) startProxy() (address string) {
@@ -186,13 +155,13 @@ http {
       proxy_buffer_size 8k;
     }
   }
-}`, c.nodes[0].HTTP, c.nodes[1].HTTP, c.nodes[2].HTTP, c.proxy, prefix))
+}`, c.Nodes[0].HTTP, c.Nodes[1].HTTP, c.Nodes[2].HTTP, c.proxy, prefix))
 	nginx := exec.Command(installed(c.t, "nginx/usr/sbin/nginx"), "-p", c.dir, "-c", config, "-e", "stderr")
 	p, err := launch.Start(nginx, filepath.Join(c.dir, "nginx.log"))
 	require.NoError(c.t, err)
 	c.t.Cleanup(p.Kill)
 	proxy := c.client(c.proxy)
-	eventually(c.t, "nginx responds", func() error {
+	wait.For(c.t, "nginx responds", func() error {
 		if err := proxy.Alive(c.t.Context()); !client.NotFound(err) {
 			return fmt.Errorf("want 404 outside the prefix, got %w", err)
 		}
@@ -207,15 +176,4 @@ func installed(t testing.TB, name string) string {
 	require.NoError(t, err)
 	require.FileExists(t, path, "run make console-deps")
 	return path
-}
-
-func eventually(t testing.TB, what string, f func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
-		err := f()
-		if err == nil {
-			return
-		}
-		require.True(t, time.Now().Before(deadline), "waited in vain for: %s\n%v", what, err)
-	}
 }

@@ -17,6 +17,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // story is one cluster and one browser. Each step leaves them as the next one needs them.
@@ -32,7 +33,7 @@ type story struct {
 func TestABrowserCanDoEverythingThatTheConsoleOffers(t *testing.T) {
 	systems.Only(t)
 	c := startCluster(t)
-	s := &story{shop: openShop(t, c), b: startBrowser(t), home: consoleOf(c.nodes[0]), posts: map[string]bool{}}
+	s := &story{shop: openShop(t, c), b: startBrowser(t), home: consoleOf(c.Nodes[0]), posts: map[string]bool{}}
 	c.startOutsider()
 	s.put(t, "archive", strings.ReplaceAll(paymentsSpec(true), "shipping", "warehouse"))
 	refund := s.breakAll(t)
@@ -61,7 +62,7 @@ func TestABrowserCanDoEverythingThatTheConsoleOffers(t *testing.T) {
 
 func (s *story) loginByToken(t *testing.T) {
 	b := s.b
-	b.open("http://" + s.nodes[0].HTTP + "/")
+	b.open("http://" + s.Nodes[0].HTTP + "/")
 	b.fill("[name=token]", "wrong")
 	b.click("main", "Log in with a token")
 	b.shows("does not accept the token")
@@ -196,7 +197,7 @@ func (s *story) otherSite(t *testing.T) {
 	}))
 	defer site.Close()
 	b.open(site.URL) // another port of the same host, so the browser does send the cookie
-	eventually(t, "the browser rejects the frame", func() error {
+	wait.For(t, "the browser rejects the frame", func() error {
 		if all := b.takeComplaints(); !strings.Contains(fmt.Sprint(all), "frame-ancestors") {
 			return fmt.Errorf("it has said %q", all)
 		}
@@ -237,15 +238,15 @@ func (s *story) leaderDies(t *testing.T) {
 	leader, followers := s.roles(t)
 	shows := func(text string) { b.until(fmt.Sprintf("document.body.innerText.includes(%q)", text)) }
 	b.open(consoleOf(followers[0]))
-	s.processes[leader.ID].Kill()
+	leader.Kill()
 	shows(leader.ID + " does not respond")
 	b.click("nav", "Cluster")
 	b.comesToShow("The cluster cannot lose a node")
 
-	s.processes[followers[0].ID].Kill()
+	followers[0].Kill()
 	shows("The connection is lost.")
 	require.Regexp(t, `What you see is \d+ s old`, b.text())
 	b.shows("The cluster cannot lose a node")
-	s.start(followers[0])
+	followers[0].Start()
 	b.until(`document.querySelector("#lost").hidden || !` + refreshNow) // without a new login
 }

@@ -12,6 +12,7 @@ import (
 	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // startDemo runs "penstock dev --demo" until it has dead letters. It returns the address of its console.
@@ -27,7 +28,7 @@ func startDemo(t *testing.T) (home string, api *client.Client) {
 	api, err = client.New(client.Config{Addresses: []string{address}})
 	require.NoError(t, err)
 	t.Cleanup(func() { api.Close() })
-	eventually(t, "the demo has dead letters", func() error {
+	wait.For(t, "the demo has dead letters", func() error {
 		e, err := api.Emitter(t.Context(), "orders", "billing")
 		if err == nil && e.Ledger.Dead < 5 {
 			return fmt.Errorf("it has %d", e.Ledger.Dead)
@@ -45,7 +46,7 @@ func TestTheDemoIsFixedByClicksAlone(t *testing.T) {
 	b.checkAccessibility("demo")
 	b.click("#demo", "Fix billing")
 	b.shows("takes refunds now")
-	eventually(t, "no dead letter is left", func() error { // one may have failed just before the fix
+	wait.For(t, "no dead letter is left", func() error { // one may have failed just before the fix
 		if b.open(home + "dead-letters"); eval[bool](b, `document.querySelector("#group") === null`) {
 			return nil
 		}

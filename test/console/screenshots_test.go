@@ -18,6 +18,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 var screenshots = flag.String("screenshots", "", "take the screenshots whose names match this regular expression")
@@ -41,7 +42,7 @@ func TestScreenshots(t *testing.T) {
 		b.shoot(home, "demo", [][2]string{{"overview", "?last=15m"}, {"emitter", "emitter?channel=orders&name=billing&last=15m"}})
 	})
 	c := startCluster(t)
-	home := consoleOf(c.nodes[1])
+	home := consoleOf(c.Nodes[1])
 	b.logIn(home, rootToken)
 	b.shoot(home, "empty", [][2]string{
 		{"overview", ""}, {"events", "events"}, {"channels", "channels"}, {"emitters", "emitters"}, {"dead-letters", "dead-letters"},
@@ -79,7 +80,7 @@ func (s *shop) trade(ctx context.Context) {
 func (s *shop) awaitHistory(t *testing.T, more int) {
 	from := time.Now()
 	for ; more > 0; more-- {
-		eventually(t, "a point in the history", func() error {
+		wait.For(t, "a point in the history", func() error {
 			h, err := s.api.History(t.Context(), "", "", "15m")
 			if n := len(h.Points); n > 0 && h.Points[n-1].At.After(from) {
 				from = h.Points[n-1].At

@@ -14,6 +14,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 )
 
 // hostile has a script, markup, quotes and a character that turns the text around. A response or a payload can also have
@@ -63,7 +64,7 @@ func (s *shop) put(t testing.TB, name, fields string) {
 
 // retry gets over an election, which a busy machine can cause at any time.
 func (s *shop) retry(t testing.TB, what string, call func() error) {
-	eventually(t, what, func() error {
+	wait.For(t, what, func() error {
 		err := call()
 		if !client.Retryable(err) {
 			require.NoError(t, err, what)
@@ -138,7 +139,7 @@ func (s *shop) breakAll(t testing.TB) (refund apitype.SentEvent) {
 
 func (s *shop) awaitEmitter(t testing.TB, channel, name string, ok func(apitype.Emitter) bool) {
 	t.Helper()
-	eventually(t, "a state of "+channel+"/"+name, func() error {
+	wait.For(t, "a state of "+channel+"/"+name, func() error {
 		e, err := s.api.Emitter(t.Context(), channel, name)
 		if err == nil && !ok(e.Emitter) {
 			return fmt.Errorf("it is %+v", e.Emitter)

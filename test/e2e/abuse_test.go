@@ -25,6 +25,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // abuse is a cluster with tokens, an honest producer and an attacker.
@@ -187,8 +188,8 @@ func TestAbuse(t *testing.T) {
 	require.Equal(t, before.Term, after.Term, "no election")
 	for _, p := range g.nodes {
 		_, text := p.ask(k.tokens["viewer"], "GET", "/metrics", "")
-		require.Contains(t, text, "\npenstock_node_panics_total 0\n", p.id)
-		a.linesAreJSON(p.logTo)
+		require.Contains(t, text, "\npenstock_node_panics_total 0\n", p.ID)
+		a.linesAreJSON(p.Log)
 	}
 	ledger, err := g.client().Ledger(context.Background(), "orders")
 	require.NoError(t, err)
@@ -223,7 +224,7 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 		if status == 200 {
 			accepted++
 		}
-		req, err := http.NewRequest("GET", "http://"+a.nodes[0].http+"/v1/channels/hostile/offsets", nil)
+		req, err := http.NewRequest("GET", "http://"+a.nodes[0].HTTP+"/v1/channels/hostile/offsets", nil)
 		require.NoError(t, err)
 		req.URL.Path += "/" + name + "/" + name
 		req.Header.Set("Authorization", "Bearer "+a.k.tokens["viewer"])
@@ -231,7 +232,7 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 		require.Contains(t, []int{301, 307, 400, 404, 405}, status, "%q: %s", name, response)
 	}
 	require.Greater(t, accepted, 5)
-	eventually(t, 20*time.Second, "files are written, and some of the webhook's are dead", func() error {
+	wait.For(t, "files are written, and some of the webhook's are dead", func() error {
 		l, err := c.Ledger(ctx, "hostile")
 		if err != nil {
 			return err
@@ -244,9 +245,9 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 		return nil
 	})
 	for _, p := range a.nodes {
-		for _, dir := range []string{p.dir, p.dlq} {
+		for _, dir := range []string{p.DataDir, p.DeadLetterDir} {
 			require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-				if err == nil && strings.Contains(strings.TrimPrefix(path, a.dir), "vil") {
+				if err == nil && strings.Contains(strings.TrimPrefix(path, a.cluster.Dir), "vil") {
 					t.Errorf("a name became a file: %q", path)
 				}
 				if err == nil && strings.HasSuffix(path, ".jsonl") {
@@ -274,7 +275,7 @@ func (a *abuse) bombsUnknown(t *testing.T, stop <-chan struct{}) {
 
 // Row 7: unexpected HTTP/2, chunk extensions, endless headers, and tokens of a megabyte.
 func (a *abuse) protocolAbuse(t *testing.T, stop <-chan struct{}) {
-	p := a.nodes[0].http
+	p := a.nodes[0].HTTP
 	rss := a.nodes[0].rss()
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
 	continuation := bytes.Repeat([]byte{0, 0, 1, 9, 0, 0, 0, 0, 1, 'x'}, 100_000) // CONTINUATION of a stream, without an end
@@ -304,13 +305,13 @@ func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 		}
 	}()
 	for i := range 1500 {
-		for _, addr := range []string{p.http, leader.raft, leader.gossip} {
+		for _, addr := range []string{p.HTTP, leader.Raft, leader.Gossip} {
 			c, err := a.dial(addr)
 			if err != nil {
 				continue // it does not take any more of them
 			}
 			held = append(held, c)
-			if addr == p.http {
+			if addr == p.HTTP {
 				fmt.Fprintf(c, "POST /v1/channels/orders/events HTTP/1.1\r\nHost: x%d\r\nX-", i)
 			}
 		}
@@ -320,7 +321,7 @@ func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 	status, response := p.ask("", "GET", "/healthz", "")
 	require.Equal(t, 200, status, response)
 	// A header that does not come is given up.
-	c, err := net.Dial("tcp", p.http)
+	c, err := net.Dial("tcp", p.HTTP)
 	require.NoError(t, err)
 	defer c.Close()
 	fmt.Fprint(c, "GET /healthz HTTP/1.1\r\n")
@@ -340,7 +341,7 @@ func (a *abuse) slowBodies(t *testing.T, stop <-chan struct{}) {
 				begin, more = head+"Transfer-Encoding: chunked\r\n\r\n1\r\n\"\r\n", "1\r\nx\r\n"
 			}
 			wg.Go(func() {
-				until(stop, func(int) { a.trickle(p.http, begin, more, stop) })
+				until(stop, func(int) { a.trickle(p.HTTP, begin, more, stop) })
 			})
 		}
 	}
@@ -409,7 +410,7 @@ func (a *abuse) nobodyHolds(t *testing.T, stop <-chan struct{}) {
 			until(stop, func(i int) {
 				method, path, _ := strings.Cut(paths[(w+i)%len(paths)], " ")
 				// A body that never comes to its end.
-				line := a.raw(t, p.http, fmt.Appendf(nil, "%s %s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n{", method, path))
+				line := a.raw(t, p.HTTP, fmt.Appendf(nil, "%s %s HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n{", method, path))
 				if !strings.Contains(line, " 401 ") {
 					t.Errorf("%s %s: %q", method, path, line)
 				}
@@ -463,12 +464,12 @@ func (a *abuse) frames(t *testing.T, stop <-chan struct{}) {
 		}
 		for _, send := range [][]byte{
 			junk, append([]byte("PSTK"), junk...), []byte("GET / HTTP/1.1\r\n\r\n"), request("cluster.propose", "x"),
-			append(peerHeader(2, bytes.Repeat([]byte{7}, 16), "n2", leader.id), request("cluster.propose", "x")...),
-			append(peerHeader(1, make([]byte, 16), "n2", leader.id), junk...),
-			append(peerHeader(2, make([]byte, 16), "", leader.id), request("cluster.member", `{"op":"remove","id":"n2"}`)...),
-			append(peerHeader(9, make([]byte, 16), "n2", leader.id), junk...),
+			append(peerHeader(2, bytes.Repeat([]byte{7}, 16), "n2", leader.ID), request("cluster.propose", "x")...),
+			append(peerHeader(1, make([]byte, 16), "n2", leader.ID), junk...),
+			append(peerHeader(2, make([]byte, 16), "", leader.ID), request("cluster.member", `{"op":"remove","id":"n2"}`)...),
+			append(peerHeader(9, make([]byte, 16), "n2", leader.ID), junk...),
 		} {
-			for _, addr := range []string{leader.raft, leader.gossip} {
+			for _, addr := range []string{leader.Raft, leader.Gossip} {
 				c, err := a.dial(addr)
 				if err != nil {
 					continue
@@ -544,7 +545,7 @@ func (a *abuse) labels(t *testing.T, stop <-chan struct{}) {
 		}
 		return n
 	}
-	a.raw(t, p.http, []byte("M GET HTTP/1.1\r\n\r\n"))
+	a.raw(t, p.HTTP, []byte("M GET HTTP/1.1\r\n\r\n"))
 	before := count()
 	until(stop, func(i int) {
 		p.ask("", fmt.Sprintf("M%d", i), fmt.Sprintf("/path/%d", i), "")
@@ -573,7 +574,7 @@ func (a *abuse) bigBodies(t *testing.T, stop <-chan struct{}) {
 				if token != "" {
 					head += "Authorization: Bearer " + token + "\r\n"
 				}
-				line := a.raw(t, p.http, []byte(head+"\r\n"), []byte(body))
+				line := a.raw(t, p.HTTP, []byte(head+"\r\n"), []byte(body))
 				if method != http.MethodGet && line != "" {
 					want := map[bool]string{true: " 401 ", false: " 4"}[token == ""]
 					if strings.HasSuffix(path, "/inbound") { // it takes no token, and this channel has no such route

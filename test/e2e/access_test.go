@@ -13,13 +13,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // keys are the tokens of a test by name, and the entries of their file.
@@ -74,14 +74,14 @@ var oneOfEach = map[string][]string{
 // startGuarded starts a cluster in which each node has a separate token file.
 func startGuarded(t *testing.T, opts options, roles map[string][]string) (*group, *keys) {
 	k := newKeys(t, roles)
-	opts.token, opts.more = k.tokens["root"], opts.more+k.configuration()
+	opts.Token, opts.Settings = k.tokens["root"], opts.Settings+k.configuration()
 	g := newGroup(t, opts)
 	for _, p := range g.nodes {
-		k.write(p.id)
-		p.start()
+		k.write(p.ID)
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(20 * time.Second)
+		p.WaitReady()
 	}
 	return g, k
 }
@@ -89,7 +89,7 @@ func startGuarded(t *testing.T, opts options, roles map[string][]string) (*group
 // ask sends a request with a token ("" for none), and returns the status and the response.
 func (p *process) ask(token, method, path, body string) (int, string) {
 	p.g.t.Helper()
-	req, err := http.NewRequest(method, "http://"+p.http+path, strings.NewReader(body))
+	req, err := http.NewRequest(method, "http://"+p.HTTP+path, strings.NewReader(body))
 	require.NoError(p.g.t, err)
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
@@ -123,10 +123,10 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	ctx := context.Background()
 	leader := g.leader()
 	follower := g.follower()
-	_, err := follower.clientAs(k.tokens["admin"]).PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
+	_, err := follower.ClientAs(k.tokens["admin"]).PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err, "forwarded to the leader with the actor")
 	for i, p := range g.nodes {
-		_, err := p.clientAs(k.tokens["producer"]).Send(ctx, "orders", batch(p.id, i, 1), batchType, client.SendOptions{})
+		_, err := p.ClientAs(k.tokens["producer"]).Send(ctx, "orders", batch(p.ID, i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)
 	}
 	waitApplied(t, g)
@@ -145,14 +145,14 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 				}
 				status, response := p.ask(k.tokens[name], method, path, body)
 				if name == "root" || public || slices.Contains(may, name) {
-					require.NotContains(t, []int{401, 403}, status, "%s as %s at %s: %s", route, name, p.id, response)
+					require.NotContains(t, []int{401, 403}, status, "%s as %s at %s: %s", route, name, p.ID, response)
 				} else {
-					require.Equal(t, 403, status, "%s as %s at %s: %s", route, name, p.id, response)
+					require.Equal(t, 403, status, "%s as %s at %s: %s", route, name, p.ID, response)
 				}
 			}
 			for _, wrong := range []string{"", "pst_wrong_wrong_wrong_wrong_wrong_wrong_wrong"} {
 				status, response := p.ask(wrong, method, path, body)
-				require.Equal(t, public, status != 401, "%s at %s: %s", route, p.id, response)
+				require.Equal(t, public, status != 401, "%s at %s: %s", route, p.ID, response)
 			}
 		}
 	}
@@ -162,9 +162,9 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 		return p.ask(k.tokens["producer"], "POST", "/v1/channels/orders/events", `{"n":1}`)
 	}
 	leader = g.leader()
-	k.write(leader.id, "producer")
-	leader.signal(syscall.SIGHUP)
-	eventually(t, 10*time.Second, "the leader rejects the token", func() error {
+	k.write(leader.ID, "producer")
+	leader.Signal(syscall.SIGHUP)
+	wait.For(t, "the leader rejects the token", func() error {
 		if status, response := send(leader); status != 401 {
 			return fmt.Errorf("%d %s", status, response)
 		}
@@ -175,7 +175,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	for _, p := range g.nodes {
 		if p != leader {
 			status, response := send(p)
-			require.Equal(t, 403, status, "%s: %s", p.id, response)
+			require.Equal(t, 403, status, "%s: %s", p.ID, response)
 			require.Contains(t, response, `"committed":"no"`)
 			require.Contains(t, response, "not known here")
 		}
@@ -186,10 +186,10 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 
 	// The token is gone from every file. Every node rejects it, without a signal.
 	for _, p := range g.nodes {
-		k.write(p.id, "producer")
+		k.write(p.ID, "producer")
 	}
 	for _, p := range g.nodes {
-		eventually(t, 10*time.Second, p.id+" rejects the token", func() error {
+		wait.For(t, p.ID+" rejects the token", func() error {
 			if status, response := send(p); status != 401 {
 				return fmt.Errorf("%d %s", status, response)
 			}
@@ -205,10 +205,10 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	require.Equal(t, []string{"orders"}, acts[put].IDs)
 	require.True(t, slices.ContainsFunc(acts, func(r apitype.AuditRecord) bool { return r.Actor == "viewer" && r.Result == "rejected" }), "rejected actions are recorded")
 	for _, p := range g.nodes {
-		log, err := os.ReadFile(p.logTo)
+		log, err := os.ReadFile(p.Log)
 		require.NoError(t, err)
 		for name, token := range k.tokens {
-			require.NotContains(t, string(log), token, "the token of %s is in the log of %s", name, p.id)
+			require.NotContains(t, string(log), token, "the token of %s is in the log of %s", name, p.ID)
 		}
 		require.NotContains(t, string(log), "sha256:")
 	}
@@ -218,7 +218,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 // An invalid configuration changes nothing.
 func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	p, ctx := g.nodes[0], context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err)
@@ -226,15 +226,15 @@ func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	status, response := p.post("/v1/channels/orders/events", "application/json", deep)
 	require.Equal(t, 200, status, response)
 
-	text, err := os.ReadFile(p.config)
+	text, err := os.ReadFile(p.Config)
 	require.NoError(t, err)
 	reload := func(more string) {
-		require.NoError(t, os.WriteFile(p.config, append(slices.Clone(text), more...), 0o600))
-		p.signal(syscall.SIGHUP)
+		require.NoError(t, os.WriteFile(p.Config, append(slices.Clone(text), more...), 0o600))
+		p.Signal(syscall.SIGHUP)
 	}
 	logged := func(want string) {
-		eventually(t, 10*time.Second, "log says "+want, func() error {
-			log, err := os.ReadFile(p.logTo)
+		wait.For(t, "log says "+want, func() error {
+			log, err := os.ReadFile(p.Log)
 			require.NoError(t, err)
 			if !strings.Contains(string(log), want) {
 				return fmt.Errorf("not yet")
@@ -255,16 +255,16 @@ func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	logged("tokens from ${file:/nowhere}")
 	status, _ = p.post("/v1/channels/orders/events", "application/json", []byte(`1`))
 	require.Equal(t, 200, status, "the node keeps its old configuration")
-	require.Zero(t, p.term(20*time.Second))
+	require.Zero(t, p.Terminate())
 }
 
 // If the configuration loses its auth section, the node still requires tokens. It applies the other settings.
 func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)
+	g, k := startGuarded(t, options{Size: 1, Single: true}, oneOfEach)
 	p := g.nodes[0]
-	text, err := os.ReadFile(p.config)
+	text, err := os.ReadFile(p.Config)
 	require.NoError(t, err)
 	var without []string
 	for line := range strings.Lines(string(text)) {
@@ -272,10 +272,10 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 			without = append(without, line)
 		}
 	}
-	require.NoError(t, os.WriteFile(p.config, []byte(strings.Join(without, "")+"limits: {depth: 50}\n"), 0o600))
-	p.signal(syscall.SIGHUP)
-	eventually(t, 10*time.Second, "reloadable settings are applied, and the tokens need a restart", func() error {
-		log, err := os.ReadFile(p.logTo)
+	require.NoError(t, os.WriteFile(p.Config, []byte(strings.Join(without, "")+"limits: {depth: 50}\n"), 0o600))
+	p.Signal(syscall.SIGHUP)
+	wait.For(t, "reloadable settings are applied, and the tokens need a restart", func() error {
+		log, err := os.ReadFile(p.Log)
 		require.NoError(t, err)
 		if !strings.Contains(string(log), "limits.depth: 512 -> 50") || !strings.Contains(string(log), `-> none"]`) {
 			return fmt.Errorf("not yet")

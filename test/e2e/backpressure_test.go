@@ -18,6 +18,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // gateway is a destination that responds by path and event id. The ids are numbers.
@@ -90,7 +91,7 @@ func eventsWithKeys(first, n, keys int) []byte {
 
 func putOrderedChannel(t *testing.T, c *client.Client, extra string, emitters ...string) {
 	body := strings.Replace(string(channelSpec("orders", extra, emitters...)), `"none"`, `"key"`, 1)
-	eventually(t, 30*time.Second, "the channel", func() error {
+	wait.For(t, "the channel", func() error {
 		_, err := c.PutChannel(t.Context(), "orders", []byte(body), client.PutOptions{})
 		return err
 	})
@@ -100,7 +101,7 @@ func putOrderedChannel(t *testing.T, c *client.Client, extra string, emitters ..
 // awaitExplanation waits until the next step of an event's only delivery contains want.
 func awaitExplanation(t *testing.T, c *client.Client, id, want string) (d apitype.Delivery) {
 	t.Helper()
-	eventually(t, 20*time.Second, want, func() error {
+	wait.For(t, want, func() error {
 		e, err := c.Explain(t.Context(), id, client.ExplainOptions{})
 		if err != nil {
 			return err
@@ -115,7 +116,7 @@ func awaitExplanation(t *testing.T, c *client.Client, id, want string) (d apityp
 
 func (p *process) awaitGauge(name string, want float64) {
 	p.g.t.Helper()
-	eventually(p.g.t, 20*time.Second, name, func() error {
+	wait.For(p.g.t, name, func() error {
 		if got := p.metric(name); got != want {
 			return fmt.Errorf("%v, want %v", got, want)
 		}
@@ -136,7 +137,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 		}
 		return http.StatusOK
 	})
-	g := startGroup(t, options{nodes: 3})
+	g := startGroup(t, options{Size: 3})
 	c, ctx := g.client(), t.Context()
 	putOrderedChannel(t, c, "", webhookEmitter("billing", web.URL+"/", `"rate":"100/s","retry":{"backoff":{"min":"5m"}}`))
 	sendByID(t, c, "orders", eventsWithKeys(0, 9, 3))
@@ -145,7 +146,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	retrying := awaitExplanation(t, c, "2", "tries again")
 	owner := g.byID(retrying.Owner)
 	owner.awaitGauge("penstock_emit_parked", 2)
-	c = g.nodes[(slices.Index(g.nodes, owner)+1)%3].client()
+	c = g.nodes[(slices.Index(g.nodes, owner)+1)%3].Client()
 
 	parked, err := c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{State: "parked"}})
 	require.NoError(t, err)
@@ -169,7 +170,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	res, err := c.Discard(ctx, apitype.ActionRequest{IDs: []string{parked[0].ID, retrying.DeadLetterID}, Reason: "test orders"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"discarded": 2}, res.Counts)
-	ledger := waitDelivered(t, c, "orders", 30*time.Second)
+	ledger := waitDelivered(t, c, "orders")
 	checkBalanced(t, ledger)
 	require.EqualValues(t, 2, ledger.Emitters[0].Discarded)
 	require.Equal(t, 7, web.requireKeyOrder(t, "/", 3))
@@ -187,7 +188,7 @@ func TestRetryAfterSurvivesChangePauseMoveAndRestart(t *testing.T) {
 		}
 		return http.StatusOK
 	})
-	g := startGroup(t, options{nodes: 3})
+	g := startGroup(t, options{Size: 3})
 	c := g.client()
 	putOrderedChannel(t, c, "", webhookEmitter("billing", web.URL+"/", `"rate":"10/s"`))
 	sendByID(t, c, "orders", eventsWithKeys(0, 2, 1))
@@ -200,17 +201,17 @@ func TestRetryAfterSurvivesChangePauseMoveAndRestart(t *testing.T) {
 		require.NoError(t, c.PauseEmitter(t.Context(), "orders", "billing", paused, "test"))
 		owner.awaitGauge("penstock_emit_rate_limited", float64(gauge))
 	}
-	owner.term(30 * time.Second)
+	owner.Terminate()
 	require.NotSame(t, owner, g.byID(awaitExplanation(t, c, "1", "rate-limited its key").Owner))
 	for _, p := range g.nodes {
 		if p != owner {
-			p.kill()
+			p.Kill()
 		}
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
-	waitDelivered(t, c, "orders", 2*time.Minute)
+	waitDelivered(t, c, "orders")
 	waited := web.responded("/", http.StatusOK)[0].at.Sub(web.responded("/", http.StatusTooManyRequests)[0].at)
 	require.Greater(t, waited, gatewayRetryAfter-time.Second, "a second is allowed for the cluster's time")
 }
@@ -236,7 +237,7 @@ func TestALongOutageCostsTheOtherEmittersNothing(t *testing.T) {
 	for i := range healthy + 1 {
 		emitters = append(emitters, webhookEmitter(fmt.Sprint("e", i), fmt.Sprint(web.URL, "/", i), retry))
 	}
-	c := startGroup(t, options{nodes: 3}).client()
+	c := startGroup(t, options{Size: 3}).client()
 	putOrderedChannel(t, c, fmt.Sprintf(`"on_key_failure":"skip","retention":{"keep":%q,"max_unresolved":"%dB"}`, time.Hour/scale, 10<<30/scale), emitters...)
 
 	var sentAt []time.Time // by id
@@ -252,7 +253,7 @@ func TestALongOutageCostsTheOtherEmittersNothing(t *testing.T) {
 		}
 		for i := 1; i <= healthy; i++ {
 			path := fmt.Sprint("/", i)
-			eventually(t, 30*time.Second, path, func() error {
+			wait.For(t, path, func() error {
 				if n := web.requireKeyOrder(t, path, keys); n != len(sentAt) {
 					return fmt.Errorf("%d of %d events", n, len(sentAt))
 				}
@@ -272,7 +273,7 @@ func TestALongOutageCostsTheOtherEmittersNothing(t *testing.T) {
 	ack, arrival := produce(outage)
 	down.Store(false)
 	back := time.Now()
-	ledger := waitDelivered(t, c, "orders", 2*time.Minute)
+	ledger := waitDelivered(t, c, "orders")
 
 	probes := len(web.responded("/0", http.StatusServiceUnavailable))
 	t.Logf("%d events; median ack %s before, %s during; median arrival %s before, %s during; %d probes; caught up in %s",

@@ -23,6 +23,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -48,7 +49,7 @@ func runOnBucket(t *testing.T, args ...string) string {
 // waitSaved waits until the bucket has all that was acknowledged before the call, as the nodes report it.
 func waitSaved(t *testing.T, g *group) {
 	var index uint64
-	eventually(t, time.Minute, "the bucket has the log", func() error {
+	wait.For(t, "the bucket has the log", func() error {
 		var cluster apitype.Cluster
 		var status apitype.Status
 		leader := g.leader()
@@ -92,30 +93,30 @@ func restoreAfterKills(t *testing.T, store *testbucket.Server) {
 		}
 		server.ServeHTTP(w, r)
 	})
-	opts := options{segmentBytes: "1MiB", env: testbucket.Env, more: backupTo(store, fmt.Sprintf("log_every: 1s, encrypt_to: [%s]", bytes.TrimSpace(public)))}
+	opts := options{SegmentBytes: "1MiB", Env: testbucket.Env, Settings: backupTo(store, fmt.Sprintf("log_every: 1s, encrypt_to: [%s]", bytes.TrimSpace(public)))}
 	old := startGroup(t, opts)
 	old.leader().putOrders(fileEmitter("files", "out", ""))
 	w := startWriters(t, "orders", old.addresses(), 2, 5)
 	defer w.halt()
 	ackedAt := noteAcks(t, w)
 
-	w.waitAcks(100, time.Minute)
+	w.waitAcks(100)
 	waitSaved(t, old)
 	leader := old.leader()
-	leader.kill()
-	w.waitAcks(100, time.Minute)
-	leader.start()
+	leader.Kill()
+	w.waitAcks(100)
+	leader.Start()
 	store.Kill()
-	w.waitAcks(100, time.Minute)
-	leader.waitReady(time.Minute)
+	w.waitAcks(100)
+	leader.WaitReady()
 	leader = old.leader()
-	leader.kill() // while it has entries that the bucket lacks
-	w.waitAcks(100, time.Minute)
-	leader.start()
+	leader.Kill() // while it has entries that the bucket lacks
+	w.waitAcks(100)
+	leader.Start()
 	store.Restart()
-	leader.waitReady(time.Minute)
+	leader.WaitReady()
 	waitSaved(t, old)
-	w.waitAcks(100, time.Minute)
+	w.waitAcks(100)
 	w.mu.Lock()
 	saved := maps.Clone(w.mu.acked)
 	w.mu.Unlock()
@@ -123,21 +124,21 @@ func restoreAfterKills(t *testing.T, store *testbucket.Server) {
 	old.awaitOutput(`Backup: losing all disks now would lose .* of changes`, "status")
 	end := time.Now()
 	for _, p := range old.nodes {
-		p.kill()
+		p.Kill()
 	}
 	acked := w.halt()
 	for _, p := range old.nodes {
 		p.loseDisks()
 	}
 
-	opts.nodes = 1
-	opts.single = true
+	opts.Size = 1
+	opts.Single = true
 	fresh := newGroup(t, opts).nodes[0]
-	list := runOnBucket(t, "backup", "list", "--config", fresh.config)
+	list := runOnBucket(t, "backup", "list", "--config", fresh.Config)
 	require.Equal(t, 1, strings.Count(list, "span:"), list)
-	runOnBucket(t, "restore", "--from-bucket", "--identity", key, "--config", fresh.config)
-	fresh.start()
-	fresh.waitReady(time.Minute)
+	runOnBucket(t, "restore", "--from-bucket", "--identity", key, "--config", fresh.Config)
+	fresh.Start()
+	fresh.WaitReady()
 	for _, e := range tailAll(t, fresh, "orders") {
 		delete(saved, e.id)
 		delete(acked, e.id)
@@ -223,8 +224,8 @@ func TestBackupMeasureCost(t *testing.T) {
 	})
 	const anyKey = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 	groups := []*group{
-		startGroup(t, options{segmentBytes: "64MiB", snapshotBytes: "64MiB"}),
-		startGroup(t, options{segmentBytes: "64MiB", snapshotBytes: "64MiB", env: testbucket.Env, more: backupTo(store, "encrypt_to: ["+anyKey+"]")}),
+		startGroup(t, options{SegmentBytes: "64MiB", SnapshotBytes: "64MiB"}),
+		startGroup(t, options{SegmentBytes: "64MiB", SnapshotBytes: "64MiB", Env: testbucket.Env, Settings: backupTo(store, "encrypt_to: ["+anyKey+"]")}),
 	}
 	for _, g := range groups {
 		g.leader().putOrders(fileEmitter("files", "out", ""))

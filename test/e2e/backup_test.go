@@ -6,13 +6,13 @@ import (
 	"maps"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 type backupReport struct {
@@ -35,7 +35,7 @@ func runOnBackup(t *testing.T, backup string, args ...string) (r backupReport) {
 func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	ctx, old, hook := t.Context(), startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"}), startReceiver(t)
+	ctx, old, hook := t.Context(), startGroup(t, options{SegmentBytes: "1MiB", SnapshotBytes: "1MiB"}), startReceiver(t)
 	c := old.client()
 	for name, emitter := range map[string]string{
 		"orders":   fileEmitter("files", "out", `"batch":{"events":50,"bytes":"1MiB","linger":"100ms"}`),
@@ -47,50 +47,50 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 	require.NoError(t, c.PauseEmitter(ctx, "orders", "files", true, "build a backlog"))
 	hook.respondWith(http.StatusBadRequest)
 	sendByID(t, c, "rejected", batch("dead", 0, 1))
-	waitDelivered(t, c, "rejected", time.Minute)
+	waitDelivered(t, c, "rejected")
 	hook.respondWith(http.StatusOK)
 
 	w := startWriters(t, "orders", old.addresses(), 4, 5)
-	w.waitAcks(1000, time.Minute)
+	w.waitAcks(1000)
 	w.mu.Lock()
 	acked := maps.Clone(w.mu.acked)
 	w.mu.Unlock()
-	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", old.follower().http, "--reason", "drill")
-	w.waitAcks(100, time.Minute)
+	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", old.follower().HTTP, "--reason", "drill")
+	w.waitAcks(100)
 	w.halt()
 	verified := runOnBackup(t, backup, "backup", "verify", "-")
 	require.Contains(t, audited(t, c, "cluster.backup")[0].Detail, verified.StateHash)
 	for _, p := range old.nodes {
-		p.kill()
+		p.Kill()
 	}
 
-	fresh := newGroup(t, options{segmentBytes: "1MiB"})
+	fresh := newGroup(t, options{SegmentBytes: "1MiB"})
 	first := fresh.nodes[0]
-	runPenstock(t, 3, backup[:len(backup)-1], "restore", "--from", "-", "--config", first.config)
-	restored := runOnBackup(t, backup, "restore", "--from", "-", "--config", first.config)
+	runPenstock(t, 3, backup[:len(backup)-1], "restore", "--from", "-", "--config", first.Config)
+	restored := runOnBackup(t, backup, "restore", "--from", "-", "--config", first.Config)
 	require.Equal(t, verified.StateHash, restored.StateHash)
 	require.NotEqual(t, verified.ClusterID, restored.NewClusterID)
 	require.Equal(t, []string{"rejected/hook"}, restored.Paused)
 	for _, p := range fresh.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range fresh.nodes[1:] {
-		first.cli("join", p.id, "--voter")
+		first.cli("join", p.ID, "--voter")
 	}
 	waitApplied(t, fresh)
-	first.kill()
+	first.Kill()
 	fresh.leave(first)
 
 	c = fresh.client()
-	eventually(t, time.Minute, "resume", func() error { return c.PauseEmitter(ctx, "orders", "files", false, "") })
-	eventually(t, time.Minute, "resume", func() error { return c.PauseEmitter(ctx, "rejected", "hook", false, "") })
-	waitDelivered(t, c, "orders", time.Minute)
+	wait.For(t, "resume", func() error { return c.PauseEmitter(ctx, "orders", "files", false, "") })
+	wait.For(t, "resume", func() error { return c.PauseEmitter(ctx, "rejected", "hook", false, "") })
+	waitDelivered(t, c, "orders")
 	delivered := deliveredFiles(t, fresh, "out")
 	for id := range acked {
 		require.Equal(t, 1, delivered[id], id)
 	}
 	attempts := hook.count()
-	eventually(t, time.Minute, "the replay of the dead letter", func() error {
+	wait.For(t, "the replay of the dead letter", func() error {
 		open, err := c.DeadLetters(ctx, client.DeadLetterFilter{})
 		if err != nil || len(open) == 0 {
 			return err

@@ -3,11 +3,11 @@ package e2e
 import (
 	"encoding/json"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -45,7 +45,7 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 			require.LessOrEqual(t, r.Events, int64(r.Rate*1.5)+int64(r.Batch), "the generator does not exceed its scheduled rate")
 		}
 		total += r.Accepted
-		eventually(t, 20*time.Second, "the ledger of the node asked", func() error { return atLeastAccepted(c, "counted", uint64(total)) })
+		wait.For(t, "the ledger of the node asked", func() error { return atLeastAccepted(c, "counted", uint64(total)) })
 		l, err := c.Ledger(t.Context(), "counted")
 		require.NoError(t, err)
 		require.Equal(t, uint64(total), l.Accepted)

@@ -15,7 +15,7 @@ import (
 // takes no body rejects one.
 func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	p, ctx := g.nodes[0], context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", "", `{"name":"f","kind":"file"}`), client.PutOptions{})
 	require.NoError(t, err)

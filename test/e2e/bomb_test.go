@@ -55,7 +55,7 @@ func (a *abuse) bomb(t *testing.T, p *process, token, encoding string, body []by
 
 func postEncoded(t *testing.T, p *process, token, encoding string, body []byte, chunked bool) (int, string) {
 	t.Helper()
-	req, err := http.NewRequest("POST", "http://"+p.http+"/v1/channels/orders/events", bytes.NewReader(body))
+	req, err := http.NewRequest("POST", "http://"+p.HTTP+"/v1/channels/orders/events", bytes.NewReader(body))
 	require.NoError(t, err)
 	if chunked {
 		req.ContentLength = -1
@@ -70,7 +70,7 @@ func postEncoded(t *testing.T, p *process, token, encoding string, body []byte, 
 
 // cpu is the processor time the process has used.
 func (p *process) cpu() time.Duration {
-	pid := p.pid()
+	pid := p.Pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	require.NoError(p.g.t, err)
 	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
@@ -87,7 +87,7 @@ func (p *process) cpu() time.Duration {
 func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)
+	g, k := startGuarded(t, options{Size: 1, Single: true}, oneOfEach)
 	p, ctx := g.nodes[0], context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err)

@@ -46,7 +46,7 @@ func (d *distantBucket) serve(w http.ResponseWriter, r *http.Request, server htt
 }
 
 func loadOrders(t *testing.T, p *process, cfg load.Config) *load.Result {
-	cfg.Addresses, cfg.Channel, cfg.Payload, cfg.Size, cfg.Timeout = []string{p.http}, "orders", load.Random, cmp.Or(cfg.Size, 256), time.Minute
+	cfg.Addresses, cfg.Channel, cfg.Payload, cfg.Size, cfg.Timeout = []string{p.HTTP}, "orders", load.Random, cmp.Or(cfg.Size, 256), time.Minute
 	result, err := load.Run(t.Context(), cfg)
 	require.NoError(t, err)
 	return result
@@ -81,7 +81,7 @@ func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 		server.Inject(distant.serve)
 		p := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH="+flush.String(), "PENSTOCK_LIMITS_CONNECTIONS_PER_ADDRESS=4096")).nodes[0]
 		p.putOrders(fileEmitter("files", t.TempDir(), ""))
-		waitOwned(t, p.client(), "orders")
+		waitOwned(t, p.Client(), "orders")
 		measure := func(name string, mostPerSecond float64, cfg load.Config) *load.Result {
 			cfg.Events, cfg.Duration = math.MaxInt32, period
 			row, result := distant.row(p, mostPerSecond, cfg)
@@ -99,7 +99,7 @@ func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 			assert.Less(t, slow.Latency.P50, 100.0)
 			assert.GreaterOrEqual(t, closed.EventsPerSecond, 10_000.0)
 		}
-		p.kill()
+		p.Kill()
 	}
 }
 
@@ -111,7 +111,7 @@ func TestAnIdleBucketGetsFewRequests(t *testing.T) {
 	server.Inject(distant.serve)
 	p := startGroup(t, onBucket(server)).nodes[0]
 	p.putOrders(fileEmitter("files", t.TempDir(), ""))
-	waitOwned(t, p.client(), "orders")
+	waitOwned(t, p.Client(), "orders")
 	puts, gets, period := distant.puts.Load(), distant.gets.Load(), time.Duration(scale(t, 3600, 4))*time.Second
 	const heartbeats, scans, collections = 1 / 2.0, 1 / 60.0, 4 / 600.0 // requests per second
 	row, _ := distant.row(p, heartbeats+scans+collections, load.Config{Duration: period})
@@ -131,14 +131,14 @@ func TestBucketMeasureTakeOver(t *testing.T) {
 		standby.startAsStandby()
 		loadOrders(t, active, load.Config{Events: 3000, Duration: time.Minute, Rate: 1000, Batch: 10, Connections: 64})
 		began := time.Now()
-		active.signal(signal)
+		active.Signal(signal)
 		standby.sendAt(i + 1)
 		took := time.Since(began)
 		t.Logf("active node %s: the standby acknowledges after %.1f s", signal, took.Seconds())
 		if os.Getenv("PENSTOCK_FULL") == "1" {
 			assert.Less(t, took, limits[signal])
 		}
-		active.exit(time.Minute)
+		active.WaitExit()
 		active, standby = standby, active
 	}
 }
@@ -147,20 +147,20 @@ func TestBucketMeasureColdStart(t *testing.T) {
 	systems.Only(t)
 	events, server, distant := scale(t, 1_000_000, 20_000), startVersity(t), &distantBucket{}
 	opts := onBucket(server)
-	opts.segmentBytes = "64MiB"
+	opts.SegmentBytes = "64MiB"
 	g := startGroup(t, opts)
 	p := g.nodes[0]
-	_, err := p.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", fileEmitter("files", t.TempDir(), "")), client.PutOptions{})
+	_, err := p.Client().PutChannel(t.Context(), "orders", channelSpec("orders", "", fileEmitter("files", t.TempDir(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	g.run(0, "", "emitter", "pause", "orders/files", "--reason", "backlog")
 	require.EqualValues(t, events, loadOrders(t, p, load.Config{Events: events, Duration: time.Hour, Batch: 100, Connections: 4}).Accepted)
-	p.kill()
+	p.Kill()
 	p.loseDisks()
 
 	server.Inject(distant.serve)
 	began := time.Now()
-	p.start()
-	p.waitReady(time.Minute)
+	p.Start()
+	p.WaitReady()
 	_, _, peak := p.memoryOf()
 	t.Logf("%d events: ready after %s, %d GETs, %.0f MiB, peak memory %d MiB", events, time.Since(began).Round(100*time.Millisecond),
 		distant.gets.Load(), p.metric("penstock_bucket_bytes_total")/(1<<20), peak>>20)
@@ -168,9 +168,9 @@ func TestBucketMeasureColdStart(t *testing.T) {
 
 	standby := g.add("n2").startAsStandby()
 	began = time.Now()
-	p.signal(syscall.SIGTERM)
-	standby.waitReady(time.Minute)
+	p.Signal(syscall.SIGTERM)
+	standby.WaitReady()
 	t.Logf("hand-over in %s", time.Since(began))
 	g.run(0, "", "emitter", "resume", "orders/files", "--reason", "backlog")
-	require.EqualValues(t, events, waitDelivered(t, standby.client(), "orders", 5*time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, events, waitDelivered(t, standby.Client(), "orders").Emitters[0].Delivered)
 }

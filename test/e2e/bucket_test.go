@@ -21,6 +21,8 @@ import (
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/tool/load"
 )
 
@@ -30,15 +32,15 @@ func startVersity(t *testing.T) *testbucket.Server {
 
 // onBucket returns the options for one node with its log in the server's bucket.
 func onBucket(s *testbucket.Server, env ...string) options {
-	return options{nodes: 1, single: true, env: slices.Concat(testbucket.Env, []string{
+	return options{Size: 1, Single: true, Env: slices.Concat(testbucket.Env, []string{
 		"PENSTOCK_WAL_STORAGE=s3", "PENSTOCK_WAL_S3_BUCKET=" + testbucket.Name, "PENSTOCK_WAL_S3_ENDPOINT=" + s.URL, "PENSTOCK_WAL_S3_FLUSH=10ms",
 	}, env)}
 }
 
 func (p *process) startAsStandby() *process {
-	p.start()
-	eventually(p.g.t, time.Minute, p.id+" is a standby", func() error {
-		if err := p.client().Ready(p.g.t.Context()); err == nil || !strings.Contains(err.Error(), "the active node is") {
+	p.Start()
+	wait.For(p.g.t, p.ID+" is a standby", func() error {
+		if err := p.Client().Ready(p.g.t.Context()); err == nil || !strings.Contains(err.Error(), "the active node is") {
 			return fmt.Errorf("readiness: %v", err)
 		}
 		return nil
@@ -47,12 +49,12 @@ func (p *process) startAsStandby() *process {
 }
 
 func (p *process) loseDisks() {
-	require.NoError(p.g.t, errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.dlq)))
+	require.NoError(p.g.t, errors.Join(os.RemoveAll(p.DataDir), os.RemoveAll(p.DeadLetterDir)))
 }
 
 // collectBucket takes a snapshot, and waits until the active node has replaced log objects with it.
 func (p *process) collectBucket() {
-	collections := func() int { return strings.Count(tailOf(p.logTo, 1<<30), "bucket collected") }
+	collections := func() int { return strings.Count(testcluster.Tail(p.Log, 1<<30), "bucket collected") }
 	before := collections()
 	status, response := p.post("/v1/cluster/snapshot", "", nil)
 	require.Equal(p.g.t, 200, status, response)
@@ -61,11 +63,11 @@ func (p *process) collectBucket() {
 
 // holdsAll checks the events of "orders" on this node alone.
 func (p *process) holdsAll(acked map[string]bool) {
-	checkStored(p.g.t, &group{t: p.g.t, nodes: []*process{p}}, "orders", acked)
+	checkStored(p.g.t, &group{t: p.g.t, cluster: p.g.cluster, nodes: []*process{p}}, "orders", acked)
 }
 
 func (p *process) putOrders(emitters ...string) {
-	_, err := p.client().PutChannel(p.g.t.Context(), "orders", channelSpec("orders", `"retention":{"keep":"1h"}`, emitters...), client.PutOptions{})
+	_, err := p.Client().PutChannel(p.g.t.Context(), "orders", channelSpec("orders", `"retention":{"keep":"1h"}`, emitters...), client.PutOptions{})
 	require.NoError(p.g.t, err)
 }
 
@@ -73,32 +75,32 @@ func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, onBucket(testbucket.InMemory(t)))
 	a, b := g.nodes[0], g.add("n2").startAsStandby()
-	for _, dir := range []string{"out", filepath.Join(a.dir, "out")} {
-		_, err := a.client().PutChannel(t.Context(), "files", channelSpec("files", "", fileEmitter("files", dir, "")), client.PutOptions{})
+	for _, dir := range []string{"out", filepath.Join(a.DataDir, "out")} {
+		_, err := a.Client().PutChannel(t.Context(), "files", channelSpec("files", "", fileEmitter("files", dir, "")), client.PutOptions{})
 		require.ErrorContains(t, err, "only a cache")
 	}
 	a.putOrders(fileEmitter("files", t.TempDir(), ""))
 	status, response := b.post("/v1/channels/orders/events", batchType, batch("x", 0, 1))
 	require.Equal(t, 503, status)
 	require.Contains(t, response, `"committed":"no"`)
-	_, err := newClient(t, b.http, a.http).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
+	_, err := newClient(t, b.HTTP, a.HTTP).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err, "the client goes on to the active node")
 	g.awaitOutput(`\nn1 +active +ready.*\nn2 +standby +ready`, "status")
 
 	w := startWriters(t, "orders", g.addresses(), 4, 10)
 	defer w.halt()
 	for range 2 { // the second time on a used directory
-		w.waitAcks(200, time.Minute)
+		w.waitAcks(200)
 		began := time.Now()
-		require.Zero(t, a.term(time.Minute))
-		b.waitReady(time.Minute)
+		require.Zero(t, a.Terminate())
+		b.WaitReady()
 		t.Logf("hand-over in %s", time.Since(began))
-		require.NotContains(t, tailOf(a.logTo, 1<<20), "not released")
+		require.NotContains(t, testcluster.Tail(a.Log, 1<<20), "not released")
 		a, b = b, a.startAsStandby()
 	}
 	a.holdsAll(w.halt())
-	require.NotContains(t, tailOf(a.logTo, 1<<20), "unusable")
-	require.Zero(t, b.term(time.Minute), "a standby stops cleanly")
+	require.NotContains(t, testcluster.Tail(a.Log, 1<<20), "unusable")
+	require.Zero(t, b.Terminate(), "a standby stops cleanly")
 }
 
 func TestBucketKeepsTheWholeJobWhenAllDisksAreLost(t *testing.T) {
@@ -119,24 +121,24 @@ func loseAllDisks(t *testing.T, store *testbucket.Server) {
 	sendByID(t, b.c, "orders", batch("e", 0, 100))
 	p.collectBucket()
 	sendByID(t, b.c, "orders", batch("e", 100, 100))
-	p.kill()
+	p.Kill()
 	p.loseDisks()
 
 	p = b.add("other")
-	p.start()
-	p.waitReady(time.Minute)
-	again, err := p.client().Send(t.Context(), "orders", batch("e", 0, 210), batchType, client.SendOptions{})
+	p.Start()
+	p.WaitReady()
+	again, err := p.Client().Send(t.Context(), "orders", batch("e", 0, 210), batchType, client.SendOptions{})
 	require.NoError(t, err)
 	require.EqualValues(t, 200, again.Duplicates)
-	eventually(t, time.Minute, "rebuilt dead-letter files and archived audit records", func() error {
+	wait.For(t, "rebuilt dead-letter files and archived audit records", func() error {
 		if len(recordsOf(t, p)) < 5 || p.metric(`penstock_bucket_requests_total{kind="audit",method="put"}`) == 0 {
 			return errors.New("not yet")
 		}
 		return nil
 	})
 	require.Equal(t, records, recordsOf(t, p))
-	runPenstock(t, 0, "", append([]string{"--addr", p.http, "dlq", "replay", "--reason", "test"}, b.ids...)...)
-	ledger := waitDelivered(t, p.client(), "orders", time.Minute)
+	runPenstock(t, 0, "", append([]string{"--addr", p.HTTP, "dlq", "replay", "--reason", "test"}, b.ids...)...)
+	ledger := waitDelivered(t, p.Client(), "orders")
 	require.EqualValues(t, 215, ledger.Accepted)
 	require.EqualValues(t, 215, ledger.Emitters[0].Delivered)
 	arrived := map[string]bool{}
@@ -156,29 +158,29 @@ func TestBucketFencesAPausedActiveNodeWhichReturnsAsStandby(t *testing.T) {
 	a.putOrders(fileEmitter("files", t.TempDir(), ""))
 	w := startWriters(t, "orders", g.addresses(), 8, 10)
 	defer w.halt()
-	w.waitAcks(500, time.Minute)
-	waitOwned(t, a.client(), "orders")
-	a.signal(syscall.SIGSTOP)
+	w.waitAcks(500)
+	waitOwned(t, a.Client(), "orders")
+	a.Signal(syscall.SIGSTOP)
 	began := time.Now()
-	b.waitReady(time.Minute)
+	b.WaitReady()
 	t.Logf("take-over in %s", time.Since(began))
-	sendByID(t, b.client(), "orders", batch("b", 0, 10))
+	sendByID(t, b.Client(), "orders", batch("b", 0, 10))
 	late := make(chan error)
 	go func() {
-		_, err := a.client().Send(t.Context(), "orders", batch("late", 0, 1), batchType, client.SendOptions{})
+		_, err := a.Client().Send(t.Context(), "orders", batch("late", 0, 1), batchType, client.SendOptions{})
 		late <- err
 	}()
 	b.collectBucket()
-	a.signal(syscall.SIGCONT)
-	require.Equal(t, 16, a.exit(time.Minute))
+	a.Signal(syscall.SIGCONT)
+	require.Equal(t, 16, a.WaitExit())
 	require.Error(t, <-late)
 
 	a.startAsStandby()
-	w.waitAcks(500, time.Minute)
-	b.kill()
-	a.waitReady(time.Minute)
+	w.waitAcks(500)
+	b.Kill()
+	a.WaitReady()
 	a.holdsAll(w.halt())
-	ledger := waitDelivered(t, a.client(), "orders", time.Minute)
+	ledger := waitDelivered(t, a.Client(), "orders")
 	require.EqualValues(t, 3, ledger.Emitters[0].Epoch, "each active node delivers in an epoch of its own")
 }
 
@@ -194,20 +196,20 @@ func TestBucketOutageIsNotTreatedAsADiskFailure(t *testing.T) {
 		status, _ := p.post("/v1/channels/orders/events?timeout=3s", batchType, batch("w", first, 1))
 		return status
 	}
-	waitOwned(t, p.client(), "orders")
+	waitOwned(t, p.Client(), "orders")
 
 	server.Inject(bucketAway)
 	status, _ := p.do("GET", "/v1/channels/orders/offsets", "", nil)
 	require.Equal(t, 503, status, "a read needs the bucket even if nothing waits for it")
-	eventually(t, 10*time.Second, "an idle active node loses its lease", func() error {
+	wait.For(t, "an idle active node loses its lease", func() error {
 		if _, response := p.do("GET", "/v1/cluster", "", nil); !strings.Contains(response, `"lease":false`) {
 			return errors.New(response)
 		}
 		return nil
 	})
-	require.ErrorContains(t, p.client().Ready(t.Context()), "bucket")
+	require.ErrorContains(t, p.Client().Ready(t.Context()), "bucket")
 	server.Inject(nil)
-	p.waitReady(time.Minute)
+	p.WaitReady()
 
 	server.Inject(bucketAway)
 	require.Equal(t, 504, send(0))
@@ -215,19 +217,19 @@ func TestBucketOutageIsNotTreatedAsADiskFailure(t *testing.T) {
 	time.Sleep(9 * time.Second) // in all, longer than a disk may hang
 	require.Zero(t, r.count(), "nothing is delivered before it is in the bucket")
 	server.Inject(nil)
-	p.waitReady(time.Minute)
+	p.WaitReady()
 	require.Equal(t, 200, send(2))
-	require.EqualValues(t, 2, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
+	require.EqualValues(t, 2, waitDelivered(t, p.Client(), "orders").Accepted)
 
 	// An entry that reached only the local log must not come back.
 	server.Inject(bucketAway)
 	require.Equal(t, 504, send(3))
-	p.signal(syscall.SIGINT)
-	require.Equal(t, 14, p.term(time.Minute))
+	p.Signal(syscall.SIGINT)
+	require.Equal(t, 14, p.Terminate())
 	server.Inject(nil)
-	p.start()
-	p.waitReady(time.Minute)
-	require.EqualValues(t, 2, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
+	p.Start()
+	p.WaitReady()
+	require.EqualValues(t, 2, waitDelivered(t, p.Client(), "orders").Accepted)
 }
 
 func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
@@ -237,47 +239,47 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 	g := startGroup(t, onBucket(server))
 	p := g.nodes[0]
 	p.putOrders()
-	sendByID(t, p.client(), "orders", batch("w", 0, 10))
+	sendByID(t, p.Client(), "orders", batch("w", 0, 10))
 	for _, pattern := range []string{"wal/wal-*", "wal/mark", "fsm.db", "stable.db", "identity"} {
-		require.Zero(t, p.term(time.Minute))
-		files, _ := filepath.Glob(filepath.Join(p.dir, pattern))
+		require.Zero(t, p.Terminate())
+		files, _ := filepath.Glob(filepath.Join(p.DataDir, pattern))
 		require.NotEmpty(t, files, pattern)
 		require.NoError(t, os.WriteFile(files[0], []byte(strings.Repeat("damage", 2000)), 0o600))
-		p.start()
-		p.waitReady(time.Minute)
+		p.Start()
+		p.WaitReady()
 		require.Len(t, tailAll(t, p, "orders"), 10, pattern)
 	}
-	require.Zero(t, p.term(time.Minute))
+	require.Zero(t, p.Terminate())
 	for want, opts := range map[string]options{
 		"not under this prefix": onBucket(server, "PENSTOCK_WAL_S3_PREFIX=typo"),
 		"belongs to cluster":    onBucket(server, "PENSTOCK_CLUSTER_NAME=other"),
 		"needs wal.storage: s3": {},
 	} {
-		g.opts.env = opts.env
-		p.start()
-		require.Equal(t, 11, p.exit(time.Minute))
-		require.Contains(t, tailOf(p.logTo, 500), want)
+		g.cluster.Env = opts.Env
+		p.Start()
+		require.Equal(t, 11, p.WaitExit())
+		require.Contains(t, testcluster.Tail(p.Log, 500), want)
 	}
 }
 
 func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	p := g.nodes[0]
 	p.putOrders()
-	sendByID(t, p.client(), "orders", batch("w", 0, 10))
+	sendByID(t, p.Client(), "orders", batch("w", 0, 10))
 	server := testbucket.InMemory(t)
 	for i, opts := range []options{onBucket(server), onBucket(server, "PENSTOCK_WAL_S3_PREFIX=second"), {}} {
-		backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.http)
-		require.Zero(t, p.term(time.Minute))
-		g.opts.env = opts.env
-		p.start()
-		require.Equal(t, 11, p.exit(time.Minute), "the directory belongs to another log")
+		backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.HTTP)
+		require.Zero(t, p.Terminate())
+		g.cluster.Env = opts.Env
+		p.Start()
+		require.Equal(t, 11, p.WaitExit(), "the directory belongs to another log")
 		restore := func() string {
 			p.loseDisks()
-			cmd := command("restore", "--from", "-", "--config", p.config)
-			cmd.Stdin, cmd.Env = strings.NewReader(backup), opts.env
+			cmd := command("restore", "--from", "-", "--config", p.Config)
+			cmd.Stdin, cmd.Env = strings.NewReader(backup), opts.Env
 			out, _ := cmd.CombinedOutput()
 			return string(out)
 		}
@@ -286,9 +288,9 @@ func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
 			require.Contains(t, restore(), "already has a log")
 			p.loseDisks()
 		}
-		p.start()
-		p.waitReady(time.Minute)
-		sendByID(t, p.client(), "orders", batch("w", 0, 11+i))
+		p.Start()
+		p.WaitReady()
+		sendByID(t, p.Client(), "orders", batch("w", 0, 11+i))
 		require.Len(t, tailAll(t, p, "orders"), 11+i)
 	}
 }
@@ -299,7 +301,7 @@ func TestBucketHoldsABacklogAndShrinksAfterItsDelivery(t *testing.T) {
 	g := startGroup(t, onBucket(testbucket.InMemory(t), "PENSTOCK_WAL_SCRUB=1s"))
 	p := g.nodes[0]
 	spec := channelSpec("orders", `"retention":{"keep":"1s"}`, fileEmitter("files", t.TempDir(), ""))
-	_, err := p.client().PutChannel(t.Context(), "orders", spec, client.PutOptions{})
+	_, err := p.Client().PutChannel(t.Context(), "orders", spec, client.PutOptions{})
 	require.NoError(t, err)
 	g.run(0, "", "emitter", "pause", "orders/files", "--reason", "backlog")
 	loadOrders(t, p, load.Config{Events: 300, Size: 100_000, Duration: time.Minute, Batch: 5, Connections: 2})
@@ -307,32 +309,32 @@ func TestBucketHoldsABacklogAndShrinksAfterItsDelivery(t *testing.T) {
 	require.Greater(t, p.metric("penstock_bucket_stored_bytes"), 20e6)
 
 	// Damage under the running active node costs a restart, and no event.
-	segments, _ := filepath.Glob(filepath.Join(p.dir, "wal", "wal-*"))
+	segments, _ := filepath.Glob(filepath.Join(p.DataDir, "wal", "wal-*"))
 	f, err := os.OpenFile(segments[1], os.O_WRONLY, 0)
 	require.NoError(t, err)
 	_, err = f.WriteAt([]byte("damage"), 200_000)
 	require.NoError(t, errors.Join(err, f.Close()))
-	require.Equal(t, 1, p.exit(time.Minute))
-	p.start()
-	p.waitReady(time.Minute)
+	require.Equal(t, 1, p.WaitExit())
+	p.Start()
+	p.WaitReady()
 
 	g.run(0, "", "emitter", "resume", "orders/files", "--reason", "backlog")
-	require.EqualValues(t, 300, waitDelivered(t, p.client(), "orders", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, 300, waitDelivered(t, p.Client(), "orders").Emitters[0].Delivered)
 	sent := 0
-	eventually(t, time.Minute, "a small bucket", func() error {
+	wait.For(t, "a small bucket", func() error {
 		sent++
-		sendByID(t, p.client(), "orders", batch("w", sent, 1))
+		sendByID(t, p.Client(), "orders", batch("w", sent, 1))
 		p.collectBucket()
 		if stored := p.metric("penstock_bucket_stored_bytes"); stored > 1e6 {
 			return fmt.Errorf("%.0f bytes", stored)
 		}
 		return nil
 	})
-	require.Zero(t, p.term(time.Minute))
+	require.Zero(t, p.Terminate())
 	p.loseDisks()
-	p.start()
-	p.waitReady(time.Minute)
-	require.EqualValues(t, 300+sent, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
+	p.Start()
+	p.WaitReady()
+	require.EqualValues(t, 300+sent, waitDelivered(t, p.Client(), "orders").Accepted)
 }
 
 func TestBucketStandbyShowsActiveNodeAndMetricsOnlyToViewers(t *testing.T) {
@@ -342,11 +344,11 @@ func TestBucketStandbyShowsActiveNodeAndMetricsOnlyToViewers(t *testing.T) {
 	keys.write("n2")
 	p := g.add("n2").startAsStandby()
 	require.EqualValues(t, 1, p.metric("penstock_bucket_epoch"))
-	g.opts.token = ""
+	g.cluster.Token = ""
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/v1/cluster": 503, "/metrics": 401} {
 		status, response := p.do("GET", path, "", nil)
 		require.Equal(t, want, status, path)
-		require.NotContains(t, response, g.nodes[0].http)
+		require.NotContains(t, response, g.nodes[0].HTTP)
 	}
 }
 
@@ -358,23 +360,23 @@ func TestBucketPassesPluginsAndOffsetsToTheStandbyOverTLS(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	opts := table.with(onBucket(server, "PENSTOCK_WAL_S3_ENDPOINT="+endpoint, "AWS_CA_BUNDLE="+ca))
-	opts.env = append(opts.env, "PENSTOCK_PLUGINS_EXECUTABLES=counter="+self+",test="+self)
-	opts.more, opts.tls = opts.more+tlsSection(pki, "require"), trusting(t, pki.Cert("ca"))
+	opts.Env = append(opts.Env, "PENSTOCK_PLUGINS_EXECUTABLES=counter="+self+",test="+self)
+	opts.Settings, opts.TLS = opts.Settings+tlsSection(pki, "require"), trusting(t, pki.Cert("ca"))
 	c, journal := counting{startGroup(t, opts), t.TempDir()}, filepath.Join(t.TempDir(), "journal")
 	a, b := c.nodes[0], c.add("n2").startAsStandby()
 	sink := fmt.Sprintf(`{"name":"out","kind":"plugin","plugin":{"name":"test","config":{"journal":%q}}}`, journal)
-	_, err = a.client().PutChannel(t.Context(), "numbers", channelSpec("numbers", `"retention":{"keep":"1h"},`+counterSource(c.upstream), sink), client.PutOptions{})
+	_, err = a.Client().PutChannel(t.Context(), "numbers", channelSpec("numbers", `"retention":{"keep":"1h"},`+counterSource(c.upstream), sink), client.PutOptions{})
 	require.NoError(t, err)
 	before := c.flowing()
-	a.kill()
-	b.waitReady(time.Minute)
+	a.Kill()
+	b.WaitReady()
 	require.Greater(t, c.flowing().Epoch, before.Epoch)
 
 	c.run(0, "", "source", "pause", "numbers/in", "--ca", pki.Cert("ca"))
 	require.Zero(t, c.await("the pause", func(s apitype.Source) bool { return s.State == "paused" }).Duplicates)
 	all := tailAll(t, b, "numbers")
-	waitDelivered(t, b.client(), "numbers", time.Minute)
-	delivered := strings.Fields(tailOf(journal, 1<<30))
+	waitDelivered(t, b.Client(), "numbers")
+	delivered := strings.Fields(testcluster.Tail(journal, 1<<30))
 	for i, e := range all {
 		require.Equal(t, strconv.Itoa(101+i), e.id)
 		poison := strings.HasSuffix(e.id, "0")
@@ -393,36 +395,36 @@ func TestBucketWithoutItsHeadIsReplacedFromTheActiveNodesDirectory(t *testing.T)
 	first.putOrders(fileEmitter("files", t.TempDir(), ""))
 	w := startWriters(t, "orders", g.addresses(), 2, 5)
 	defer w.halt()
-	w.waitAcks(100, time.Minute)
-	require.Zero(t, first.term(time.Minute))
-	p.waitReady(time.Minute)
-	w.waitAcks(100, time.Minute)
+	w.waitAcks(100)
+	require.Zero(t, first.Terminate())
+	p.WaitReady()
+	w.waitAcks(100)
 
 	remove, err := http.NewRequest(http.MethodDelete, server.URL+"/"+testbucket.Name+"/penstock/head", nil)
 	require.NoError(t, err)
 	status, response := roundTrip(t, remove)
 	require.Equal(t, http.StatusNoContent, status, response)
-	require.Contains(t, []int{3, 16}, p.exit(time.Minute))
+	require.Contains(t, []int{3, 16}, p.WaitExit())
 	acked := w.halt()
-	p.start() // as a supervisor would; this must leave the local log alone
-	require.Equal(t, 3, p.exit(time.Minute))
-	require.Contains(t, tailOf(p.logTo, 500), "keep all data directories")
+	p.Start() // as a supervisor would; this must leave the local log alone
+	require.Equal(t, 3, p.WaitExit())
+	require.Contains(t, testcluster.Tail(p.Log, 500), "keep all data directories")
 
-	require.NoError(t, os.Remove(filepath.Join(p.dir, "bucket-cache")))
-	g.opts.env = []string{"PENSTOCK_NODE_ID=active", "PENSTOCK_DEAD_LETTER_DIRECTORY=" + t.TempDir()}
-	p.start()
-	p.waitReady(time.Minute)
-	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.http)
-	require.Zero(t, p.term(time.Minute))
+	require.NoError(t, os.Remove(filepath.Join(p.DataDir, "bucket-cache")))
+	g.cluster.Env = []string{"PENSTOCK_NODE_ID=active", "PENSTOCK_DEAD_LETTER_DIRECTORY=" + t.TempDir()}
+	p.Start()
+	p.WaitReady()
+	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.HTTP)
+	require.Zero(t, p.Terminate())
 
 	p.loseDisks()
-	g.opts.env = onBucket(server, "PENSTOCK_WAL_S3_PREFIX=second").env
-	restore := command("restore", "--from", "-", "--config", p.config)
-	restore.Stdin, restore.Env = strings.NewReader(backup), g.opts.env
+	g.cluster.Env = onBucket(server, "PENSTOCK_WAL_S3_PREFIX=second").Env
+	restore := command("restore", "--from", "-", "--config", p.Config)
+	restore.Stdin, restore.Env = strings.NewReader(backup), g.cluster.Env
 	out, err := restore.CombinedOutput()
 	require.NoError(t, err, string(out))
 	p.loseDisks()
-	p.start()
-	p.waitReady(time.Minute)
+	p.Start()
+	p.WaitReady()
 	p.holdsAll(acked)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/certs"
+	"penstock/internal/testkit/wait"
 )
 
 // companyCertificate writes a root CA, and returns a client certificate behind an intermediate CA.
@@ -61,10 +62,10 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
   - {match: {ou: Sales}, allow: ["producer:orders"]}
   - {match: {cn: shop}, quota: {bytes: 8KiB}}
 `), 0o600))
-	g := newGroup(t, options{more: fmt.Sprintf("tls: {cert: %q, key: %q, ca: %q, client_ca: %q}\nauth: {tokens: %q}\n",
+	g := newGroup(t, options{Settings: fmt.Sprintf("tls: {cert: %q, key: %q, ca: %q, client_ca: %q}\nauth: {tokens: %q}\n",
 		in("{id}.pem"), in("{id}.key"), in("ca.pem"), in("company.pem"), "${file:"+in("tokens.yaml")+"}")})
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 
 	// expect retries only while the node starts or has no leader.
@@ -72,8 +73,8 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 		t.Helper()
 		c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: clients[as]}}
 		defer c.CloseIdleConnections()
-		eventually(t, time.Minute, "a response of "+p.id, func() error {
-			req, err := http.NewRequest(method, "https://"+p.http+path, strings.NewReader(body))
+		wait.For(t, "a response of "+p.ID, func() error {
+			req, err := http.NewRequest(method, "https://"+p.HTTP+path, strings.NewReader(body))
 			require.NoError(t, err)
 			req.Header = http.Header{"Content-Type": {"application/json"}, "Origin": origin}
 			resp, err := c.Do(req)
@@ -84,7 +85,7 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 			if response, err = io.ReadAll(resp.Body); err != nil || resp.StatusCode >= 503 {
 				return fmt.Errorf("%s: %v", response, err)
 			}
-			require.Equal(t, want, resp.StatusCode, "%s %s as %s at %s: %s", method, path, as, p.id, response)
+			require.Equal(t, want, resp.StatusCode, "%s %s as %s at %s: %s", method, path, as, p.ID, response)
 			return nil
 		})
 		return response

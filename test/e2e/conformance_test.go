@@ -23,7 +23,7 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 	dir := corpus(t, "cloudevents-conformance")
 	feature, err := os.ReadFile(filepath.Join(dir, "http-protocol-binding.feature"))
 	require.NoError(t, err)
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	ran := 0
 	for _, s := range scenariosOf(string(feature)) {
 		for _, contentType := range s.examples {
@@ -37,7 +37,7 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 			require.NoError(t, err)
 			// The scenario's Content-Length assumes different white space, so the body is everything after the headers.
 			_, body, _ := strings.Cut(fill(s.request), "\n\n")
-			out, err := http.NewRequest("POST", "http://"+g.nodes[0].http+"/v1/channels/"+name+"/events", strings.NewReader(body))
+			out, err := http.NewRequest("POST", "http://"+g.nodes[0].HTTP+"/v1/channels/"+name+"/events", strings.NewReader(body))
 			require.NoError(t, err)
 			out.Header = req.Header
 			resp, err := http.DefaultClient.Do(out)

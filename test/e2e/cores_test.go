@@ -66,7 +66,7 @@ func (c crowd) run(ctx context.Context, targets []*process, token string) (respo
 // pipeline writes requests ahead on one connection until that ends. The clients of a crowd use 100 addresses.
 func (c crowd) pipeline(ctx context.Context, p *process, token string, client int, count func(status int)) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+client%100))}}
-	conn, err := dialer.DialContext(ctx, "tcp", p.http)
+	conn, err := dialer.DialContext(ctx, "tcp", p.HTTP)
 	if err != nil {
 		return
 	}
@@ -94,7 +94,7 @@ func (c crowd) pipeline(ctx context.Context, p *process, token string, client in
 
 func bare(method, path string) func(p *process) *http.Request {
 	return func(p *process) *http.Request {
-		req, _ := http.NewRequest(method, "http://"+p.http+path, nil)
+		req, _ := http.NewRequest(method, "http://"+p.HTTP+path, nil)
 		return req
 	}
 }
@@ -120,7 +120,7 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 	systems.Only(t)
 	bomb := spaces(t)
 	post := func(p *process) *http.Request {
-		req, _ := http.NewRequest(http.MethodPost, "http://"+p.http+"/v1/channels/orders/events", bytes.NewReader(bomb))
+		req, _ := http.NewRequest(http.MethodPost, "http://"+p.HTTP+"/v1/channels/orders/events", bytes.NewReader(bomb))
 		req.Header.Set("Content-Type", "application/x-ndjson")
 		req.Header.Set("Content-Encoding", "zstd")
 		return req

@@ -18,6 +18,8 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // The last record of a node's log is half written (zeros from some byte on), truncated, or has a flipped bit. The
@@ -32,11 +34,11 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "torn", channelSpec("torn", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "torn", g.addresses(), 4, 5)
-	w.waitAcks(200, 20*time.Second)
+	w.waitAcks(200)
 	for i := range scale(t, 30, 2) {
 		for _, what := range []string{"zeros", "cut", "flipped"} {
 			p := g.follower()
-			p.kill()
+			p.Kill()
 			path, from, end := lastBatch(t, p)
 			at := from + 40 + int64(i*131)%(end-from-40)
 			switch what {
@@ -48,37 +50,37 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 				flipBit(t, path, at)
 			}
 			began := time.Now()
-			p.start()
-			p.waitReady(30 * time.Second)
+			p.Start()
+			p.WaitReady()
 			t.Logf("%s at byte %d of [%d,%d): ready after %s", what, at, from, end, time.Since(began).Round(time.Millisecond))
-			w.waitAcks(30, 20*time.Second)
+			w.waitAcks(30)
 		}
 	}
 	acked := w.halt()
 	checkStored(t, g, "torn", acked)
 	// The node is alone, and only its peers can repair the damage. It waits, logs the reason, and stops on a signal.
 	for _, p := range g.nodes {
-		require.Equal(t, 0, p.term(15*time.Second))
+		require.Equal(t, 0, p.Terminate())
 	}
 	p := g.nodes[0]
 	path, at := activeBit(t, p, 0)
 	flipBit(t, path, at)
-	p.start()
-	eventually(t, 10*time.Second, "the node logs why it waits", func() error {
-		err := p.client().Ready(context.Background())
+	p.Start()
+	wait.For(t, "the node logs why it waits", func() error {
+		err := p.Client().Ready(context.Background())
 		if err == nil || !strings.Contains(err.Error(), "waiting for") {
 			return fmt.Errorf("ready: %w", err)
 		}
 		return nil
 	})
 	began := time.Now()
-	p.term(10 * time.Second)
+	p.Terminate()
 	t.Logf("ended %s after SIGTERM", time.Since(began).Round(time.Millisecond))
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 	checkStored(t, g, "torn", acked)
 }
@@ -94,7 +96,7 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "zeros", channelSpec("zeros", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "zeros", g.addresses(), 4, 5)
-	w.waitAcks(300, 20*time.Second)
+	w.waitAcks(300)
 	zeroTail := func(size int64) func(*testing.T, *process) {
 		return func(t *testing.T, p *process) {
 			paths := segments(t, p)
@@ -105,11 +107,11 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 		}
 	}
 	empty := func(name string) func(*testing.T, *process) {
-		return func(t *testing.T, p *process) { require.NoError(t, os.Truncate(filepath.Join(p.dir, name), 0)) }
+		return func(t *testing.T, p *process) { require.NoError(t, os.Truncate(filepath.Join(p.DataDir, name), 0)) }
 	}
 	zeroPages := func(name string) func(*testing.T, *process) {
 		return func(t *testing.T, p *process) {
-			path := filepath.Join(p.dir, name)
+			path := filepath.Join(p.DataDir, name)
 			info, err := os.Stat(path)
 			require.NoError(t, err)
 			overwriteWith(t, path, 2*4096, make([]byte, max(4096, info.Size()-2*4096))) // some pages are free: all of them
@@ -130,23 +132,23 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 		{"pages of zeros in the stable store", zeroPages("stable.db"), "stable.db"},
 	} {
 		p := g.follower()
-		p.kill()
+		p.Kill()
 		var saved []byte
 		if k.file != "" {
-			saved, err = os.ReadFile(filepath.Join(p.dir, k.file))
+			saved, err = os.ReadFile(filepath.Join(p.DataDir, k.file))
 			require.NoError(t, err)
 		}
 		k.damage(t, p)
-		p.start()
+		p.Start()
 		if k.file != "" {
-			require.Equal(t, 10, p.exit(10*time.Second), "%s: %s", k.name, tailOf(p.logTo, 2000))
-			require.Contains(t, tailOf(p.logTo, 3000), filepath.Join(p.dir, k.file), k.name)
-			require.NoError(t, os.WriteFile(filepath.Join(p.dir, k.file), saved, 0o600))
-			p.start()
+			require.Equal(t, 10, p.WaitExit(), "%s: %s", k.name, testcluster.Tail(p.Log, 2000))
+			require.Contains(t, testcluster.Tail(p.Log, 3000), filepath.Join(p.DataDir, k.file), k.name)
+			require.NoError(t, os.WriteFile(filepath.Join(p.DataDir, k.file), saved, 0o600))
+			p.Start()
 		}
-		p.waitReady(20 * time.Second)
-		require.NotContains(t, tailOf(p.logTo, 1<<20), "panic:", k.name)
-		w.waitAcks(30, 20*time.Second)
+		p.WaitReady()
+		require.NotContains(t, testcluster.Tail(p.Log, 1<<20), "panic:", k.name)
+		w.waitAcks(30)
 	}
 	acked := w.halt()
 	stored := checkStored(t, g, "zeros", acked)
@@ -171,7 +173,7 @@ func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 		path, end := straceWith(t, p, "-ttt", "-T", "-y", "-e", "trace=fdatasync")
 		traces, detach = append(traces, path), append(detach, end)
 	}
-	c := g.leader().client()
+	c := g.leader().Client()
 	type span struct{ from, to time.Time }
 	var acks []span
 	for i := range scale(t, 500, 60) {
@@ -215,25 +217,25 @@ func TestAWipedNodeUnderItsOldIdIsRejectedWithTheRemedy(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "wiped", channelSpec("wiped", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "wiped", g.addresses(), 4, 5)
-	w.waitAcks(300, 20*time.Second)
+	w.waitAcks(300)
 	for round := range scale(t, 20, 2) {
 		victim := g.follower()
 		if round%2 == 1 {
 			victim = g.leader()
 		}
-		victim.kill()
-		kept := victim.dir + ".kept"
-		require.NoError(t, os.Rename(victim.dir, kept))
-		victim.start()
-		require.Equal(t, 11, victim.exit(20*time.Second), "%s", tailOf(victim.logTo, 2000))
-		require.Contains(t, tailOf(victim.logTo, 4000), "bring the node back under a new id")
-		require.NotContains(t, tailOf(victim.logTo, 1<<20), "panic:")
-		w.waitAcks(50, 20*time.Second)
+		victim.Kill()
+		kept := victim.DataDir + ".kept"
+		require.NoError(t, os.Rename(victim.DataDir, kept))
+		victim.Start()
+		require.Equal(t, 11, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+		require.Contains(t, testcluster.Tail(victim.Log, 4000), "bring the node back under a new id")
+		require.NotContains(t, testcluster.Tail(victim.Log, 1<<20), "panic:")
+		w.waitAcks(50)
 		// With its original disk, the node is accepted again.
-		require.NoError(t, os.RemoveAll(victim.dir))
-		require.NoError(t, os.Rename(kept, victim.dir))
-		victim.start()
-		victim.waitReady(30 * time.Second)
+		require.NoError(t, os.RemoveAll(victim.DataDir))
+		require.NoError(t, os.Rename(kept, victim.DataDir))
+		victim.Start()
+		victim.WaitReady()
 	}
 	acked := w.halt()
 	checkStored(t, g, "wiped", acked)
@@ -265,8 +267,8 @@ func overwriteWith(t *testing.T, path string, at int64, b []byte) {
 // straceWith attaches strace with options to a running node. detach releases the node.
 func straceWith(t *testing.T, p *process, options ...string) (trace string, detach func()) {
 	t.Helper()
-	pid := p.pid()
-	trace = filepath.Join(p.g.dir, "strace-"+p.id+".txt")
+	pid := p.Pid()
+	trace = filepath.Join(p.g.cluster.Dir, "strace-"+p.ID+".txt")
 	cmd := exec.Command("strace", append([]string{"-f", "-o", trace, "-p", strconv.Itoa(pid)}, options...)...)
 	stderr, err := cmd.StderrPipe()
 	require.NoError(t, err)
@@ -329,6 +331,6 @@ func syncedAt(t *testing.T, trace string) (at []time.Time) {
 			at = append(at, unix(m[2]))
 		}
 	}
-	require.NotEmpty(t, at, "no fdatasync of the log in %s:\n%s", trace, tailOf(trace, 1000))
+	require.NotEmpty(t, at, "no fdatasync of the log in %s:\n%s", trace, testcluster.Tail(trace, 1000))
 	return at
 }

@@ -18,6 +18,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // flaky is a slow destination. It rejects a quarter of the events until it is fixed, and fails another quarter twice.
@@ -63,7 +64,7 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 	m := &flaky{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
-	b := &buried{group: startGroup(t, options{env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})}
+	b := &buried{group: startGroup(t, options{Env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})}
 	b.c = b.client()
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -113,14 +114,14 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		owner := b.owner(nil)
-		owner.kill()
+		owner.Kill()
 		sendByID(t, b.c, "orders", batch("k", sent, 10))
 		sent += 10
-		owner.start()
-		owner.waitReady(60 * time.Second)
+		owner.Start()
+		owner.WaitReady()
 	}
 	m.fixed.Store(true)
-	eventually(t, 2*time.Minute, "everything is delivered", func() error {
+	wait.For(t, "everything is delivered", func() error {
 		if e := b.ledger(b.c); e.Delivered != uint64(sent) {
 			return fmt.Errorf("%+v of %d", e, sent)
 		}
@@ -160,12 +161,12 @@ func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		owner := b.owner(nil)
-		owner.kill()
-		owner.start()
-		owner.waitReady(60 * time.Second)
+		owner.Kill()
+		owner.Start()
+		owner.WaitReady()
 	}
 	var e apitype.LedgerRow
-	eventually(t, time.Minute, "all resolved", func() error {
+	wait.For(t, "all resolved", func() error {
 		if e = b.ledger(b.c); e.Pending != 0 {
 			return fmt.Errorf("%+v", e)
 		}

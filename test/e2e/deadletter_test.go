@@ -17,6 +17,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // buried is a cluster with n dead letters of one webhook emitter, and the destination that rejected them.
@@ -62,7 +63,7 @@ func buryIn(t *testing.T, o options, n int) *buried {
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
 	sendByID(t, b.c, "orders", batch("d", 0, n))
-	eventually(t, 30*time.Second, "dead letters", func() error {
+	wait.For(t, "dead letters", func() error {
 		b.ids = nil
 		letters, err := b.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 		for _, l := range letters {
@@ -82,7 +83,7 @@ func buryIn(t *testing.T, o options, n int) *buried {
 
 // owner returns the node that owns the emitter, ignoring the node in the argument not.
 func (b *buried) owner(not *process) (p *process) {
-	eventually(b.t, 30*time.Second, "an owner", func() error {
+	wait.For(b.t, "an owner", func() error {
 		l, err := b.c.Ledger(context.Background(), "orders")
 		if err != nil {
 			return err
@@ -119,7 +120,7 @@ func (b *buried) sameIDs() {
 
 func (b *buried) ledger(c *client.Client) apitype.LedgerRow {
 	var out apitype.LedgerRow
-	eventually(b.t, 20*time.Second, "ledger", func() error {
+	wait.For(b.t, "ledger", func() error {
 		l, err := c.Ledger(context.Background(), "orders")
 		if err == nil {
 			checkBalanced(b.t, l)
@@ -132,7 +133,7 @@ func (b *buried) ledger(c *client.Client) apitype.LedgerRow {
 
 func volumeText(p *process) string {
 	var text strings.Builder
-	files, _ := filepath.Glob(filepath.Join(p.dlq, "*.jsonl"))
+	files, _ := filepath.Glob(filepath.Join(p.DeadLetterDir, "*.jsonl"))
 	for _, f := range files {
 		b, _ := os.ReadFile(f)
 		text.Write(b)
@@ -146,7 +147,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 30)
 	lost := b.owner(nil)
-	eventually(t, 10*time.Second, "the owner's volume holds them", func() error {
+	wait.For(t, "the owner's volume holds them", func() error {
 		for _, id := range b.ids {
 			if !strings.Contains(volumeText(lost), id) {
 				return fmt.Errorf("%s is missing", id)
@@ -154,12 +155,12 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 		}
 		return nil
 	})
-	lost.kill()
-	require.NoError(t, os.RemoveAll(lost.dlq))
-	require.NoError(t, os.RemoveAll(lost.dir))
-	b.c = newClient(t, b.other(lost).http, b.other(lost, b.other(lost)).http)
+	lost.Kill()
+	require.NoError(t, os.RemoveAll(lost.DeadLetterDir))
+	require.NoError(t, os.RemoveAll(lost.DataDir))
+	b.c = newClient(t, b.other(lost).HTTP, b.other(lost, b.other(lost)).HTTP)
 	next := b.owner(lost)
-	eventually(t, time.Minute, "rebuilt in the new owner's volume", func() error {
+	wait.For(t, "rebuilt in the new owner's volume", func() error {
 		for _, id := range b.ids {
 			if !strings.Contains(volumeText(next), id) {
 				return fmt.Errorf("%s is missing", id)
@@ -172,7 +173,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	require.Len(t, letters, 30)
 
 	b.receiver.Script("it")
-	through := b.other(lost, next).client() // not the owner: it is forwarded
+	through := b.other(lost, next).Client() // not the owner: it is forwarded
 	res, err := through.Replay(context.Background(), apitype.ActionRequest{IDs: append([]string{"0123"}, b.ids...), Reason: "fixed"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"delivered": 30, "not_found": 1}, res.Counts, "%v", res.Results)
@@ -184,7 +185,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "dlq.replay", audit[0].Action)
 	require.False(t, audit[0].Open)
-	eventually(t, 10*time.Second, "resolved records leave the volume", func() error {
+	wait.For(t, "resolved records leave the volume", func() error {
 		if strings.Contains(volumeText(next), b.ids[0]) {
 			return fmt.Errorf("%s is still there", b.ids[0])
 		}
@@ -199,7 +200,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 10)
 	owner := b.owner(nil)
-	asked := b.other(owner).client()
+	asked := b.other(owner).Client()
 	b.receiver.Script("it", destination.Step{Fault: destination.Hang})
 	type result struct {
 		res apitype.ActionResult
@@ -210,21 +211,21 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		res, err := asked.Replay(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "try"})
 		done <- result{res, err}
 	}()
-	eventually(t, 10*time.Second, "attempts are under way", func() error {
+	wait.For(t, "attempts are under way", func() error {
 		if len(b.receiver.Received("it")) == 0 {
 			return fmt.Errorf("none yet")
 		}
 		return nil
 	})
-	owner.kill()
+	owner.Kill()
 	r := <-done
 	if r.err == nil {
 		require.Len(t, r.res.Results, 10)
 		require.Equal(t, 10, r.res.Counts["unknown"], "%v", r.res.Results)
 	}
-	b.c = newClient(t, b.other(owner).http, b.other(owner, b.other(owner)).http)
+	b.c = newClient(t, b.other(owner).HTTP, b.other(owner, b.other(owner)).HTTP)
 	b.owner(owner)
-	eventually(t, 20*time.Second, "the intent is closed", func() error {
+	wait.For(t, "the intent is closed", func() error {
 		audit, err := b.c.Audit(context.Background(), 10, false)
 		if err != nil {
 			return err
@@ -237,7 +238,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		return fmt.Errorf("%+v", audit)
 	})
 	b.receiver.Script("it")
-	eventually(t, 30*time.Second, "the second replay delivers", func() error {
+	wait.For(t, "the second replay delivers", func() error {
 		letters, err := b.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 		if err != nil {
 			return err
@@ -258,9 +259,9 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	b.sameIDs()
 	e := b.ledger(b.c)
 	require.EqualValues(t, 10, e.Delivered)
-	owner.start()
-	owner.waitReady(30 * time.Second)
-	require.EqualValues(t, 10, b.ledger(owner.client()).Delivered)
+	owner.Start()
+	owner.WaitReady()
+	require.EqualValues(t, 10, b.ledger(owner.Client()).Delivered)
 }
 
 // P9: a replay must not start before its intent is committed.
@@ -272,22 +273,22 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	b.receiver.Script("it")
 	for _, p := range b.nodes {
 		if p != owner {
-			p.kill()
+			p.Kill()
 		}
 	}
-	_, err := owner.client().Replay(context.Background(), apitype.ActionRequest{IDs: b.ids})
+	_, err := owner.Client().Replay(context.Background(), apitype.ActionRequest{IDs: b.ids})
 	require.Error(t, err)
-	_, err = owner.client().Discard(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "x"})
+	_, err = owner.Client().Discard(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "x"})
 	require.Error(t, err)
 	time.Sleep(2 * time.Second)
 	require.Empty(t, b.receiver.Received("it"))
 	for _, p := range b.nodes {
 		if p != owner {
-			p.start()
+			p.Start()
 		}
 	}
 	for _, p := range b.nodes {
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 	require.EqualValues(t, 3, b.ledger(b.c).Dead)
 	require.Empty(t, b.receiver.Received("it"))
@@ -299,34 +300,34 @@ func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 5)
 	owner := b.owner(nil)
-	kept := owner.dlq + ".kept"
+	kept := owner.DeadLetterDir + ".kept"
 	// A node creates a missing directory again, so the owner must not run between the two steps.
-	owner.signal(syscall.SIGSTOP)
-	require.NoError(t, os.Rename(owner.dlq, kept))
-	require.NoError(t, os.WriteFile(owner.dlq, nil, 0o600)) // from now on every operation on the volume fails
-	owner.signal(syscall.SIGCONT)
+	owner.Signal(syscall.SIGSTOP)
+	require.NoError(t, os.Rename(owner.DeadLetterDir, kept))
+	require.NoError(t, os.WriteFile(owner.DeadLetterDir, nil, 0o600)) // from now on every operation on the volume fails
+	owner.Signal(syscall.SIGCONT)
 	sendByID(t, b.c, "orders", batch("d", 5, 20))
 	next := b.owner(owner)
-	eventually(t, 30*time.Second, "the new owner writes the dead letters", func() error {
+	wait.For(t, "the new owner writes the dead letters", func() error {
 		if e := b.ledger(b.c); e.Dead != 25 || e.Pending != 0 {
 			return fmt.Errorf("%+v", e)
 		}
 		return nil
 	})
-	require.NotEqual(t, owner.id, next.id)
-	owner.signal(syscall.SIGSTOP)
-	require.NoError(t, os.Remove(owner.dlq))
-	require.NoError(t, os.Rename(kept, owner.dlq))
-	owner.signal(syscall.SIGCONT)
+	require.NotEqual(t, owner.ID, next.ID)
+	owner.Signal(syscall.SIGSTOP)
+	require.NoError(t, os.Remove(owner.DeadLetterDir))
+	require.NoError(t, os.Rename(kept, owner.DeadLetterDir))
+	owner.Signal(syscall.SIGCONT)
 	b.receiver.Script("it")
 	sendByID(t, b.c, "orders", batch("d", 25, 5))
-	eventually(t, 30*time.Second, "delivery goes on", func() error {
+	wait.For(t, "delivery goes on", func() error {
 		if e := b.ledger(b.c); e.Delivered != 5 {
 			return fmt.Errorf("%+v", e)
 		}
 		return nil
 	})
-	eventually(t, 30*time.Second, "every dead letter is in the new owner's volume", func() error {
+	wait.For(t, "every dead letter is in the new owner's volume", func() error {
 		letters, err := b.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 		if err != nil {
 			return err

@@ -17,6 +17,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/wait"
 )
 
 // Under full load with unique ids and the default spec, no request is rejected. The memory for ids
@@ -30,7 +31,7 @@ func TestAFloodOfNewIDsIsNeverRejected(t *testing.T) {
 	}
 	g := startGroup(t, options{})
 	c, ctx := g.client(), context.Background()
-	eventually(t, 30*time.Second, "the default bound", func() error {
+	wait.For(t, "the default bound", func() error {
 		s, err := c.Cluster(ctx)
 		if err == nil && s.Dedup.Bound != 1<<30 {
 			err = fmt.Errorf("the bound is %d", s.Dedup.Bound)

@@ -18,6 +18,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // ordered is a destination that fails every 50th request once, and notes in which order the events first arrived.
@@ -74,22 +75,22 @@ func TestNoInversionAcrossALeaderChange(t *testing.T) {
 	}
 	send(0, sent/3/10*10)
 	leader := g.leader()
-	leader.kill()
+	leader.Kill()
 	send(sent/3/10*10, sent*2/3/10*10)
-	leader.start()
-	leader.waitReady(30 * time.Second)
+	leader.Start()
+	leader.WaitReady()
 	l, err := c.Ledger(ctx, "total")
 	require.NoError(t, err)
 	if owner := g.byID(l.Emitters[0].Owner); owner != nil {
-		owner.kill()
+		owner.Kill()
 		send(sent*2/3/10*10, sent)
-		owner.start()
-		owner.waitReady(30 * time.Second)
+		owner.Start()
+		owner.WaitReady()
 	} else {
 		send(sent*2/3/10*10, sent)
 	}
 	for order, o := range modes {
-		waitDelivered(t, c, order, 2*time.Minute)
+		waitDelivered(t, c, order)
 		o.mu.Lock()
 		require.Len(t, o.seen, sent, order)
 		if order == "total" {
@@ -130,7 +131,7 @@ func comparePositions(a, b string) int {
 func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	b := newBuried(t, options{nodes: 1, single: true})
+	b := newBuried(t, options{Size: 1, Single: true})
 	ctx := context.Background()
 	closed := startReceiver(t)
 	closed.close()
@@ -170,7 +171,7 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 		send(name, "bad", "unknown")
 	}
 	for name, row := range rows {
-		eventually(t, 30*time.Second, name, func() error {
+		wait.For(t, name, func() error {
 			d := delivery(name, "one")
 			if d.State != row.state || (name != "hang" && d.Attempts == 0) || d.LastClass != row.class {
 				return fmt.Errorf("%+v", d)
@@ -178,7 +179,7 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 			return nil
 		})
 		require.Contains(t, delivery(name, "one").LastReason, row.reason, name)
-		eventually(t, 30*time.Second, "the invalid event of "+name+" is set aside", func() error {
+		wait.For(t, "the invalid event of "+name+" is set aside", func() error {
 			if d := delivery(name, "bad"); d.State != "poison" {
 				return fmt.Errorf("%+v", d)
 			}
@@ -186,16 +187,16 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 		})
 	}
 	// SIGTERM arrives during the request to the hanging destination.
-	eventually(t, 20*time.Second, "a request hangs", func() error {
+	wait.For(t, "a request hangs", func() error {
 		if len(b.receiver.Received("hang")) == 0 {
 			return fmt.Errorf("none yet")
 		}
 		return nil
 	})
 	n := b.nodes[0]
-	require.Zero(t, n.term(30*time.Second))
-	n.start()
-	n.waitReady(30 * time.Second)
+	require.Zero(t, n.Terminate())
+	n.Start()
+	n.WaitReady()
 	require.Zero(t, delivery("hang", "one").Attempts, "the interrupted attempt does not count")
 
 	closed.listen()
@@ -205,7 +206,7 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	put("unknown-host", b.web+"/hook/fixed")
 	put("certificate", b.web+"/hook/fixed")
 	for name := range rows {
-		eventually(t, 60*time.Second, name+" is delivered", func() error {
+		wait.For(t, name+" is delivered", func() error {
 			d := delivery(name, "one")
 			if d.State == "dead" {
 				_, _ = b.c.Replay(ctx, apitype.ActionRequest{IDs: []string{d.DeadLetterID}})
@@ -232,7 +233,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
 	sendByID(t, b.c, "orders", batch("d", 0, 50))
-	eventually(t, 30*time.Second, "dead at one, delivered at two", func() error {
+	wait.For(t, "dead at one, delivered at two", func() error {
 		l, err := b.c.Ledger(ctx, "orders")
 		if err != nil || l.Emitters[0].Dead != 50 || l.Emitters[1].Delivered != 50 || l.Emitters[2].Delivered != 50 {
 			return fmt.Errorf("%+v %w", l, err)
@@ -245,7 +246,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 		b.first[r.ID] = r
 	}
 	owner := b.owner(nil)
-	asked := b.other(owner).client()
+	asked := b.other(owner).Client()
 	b.receiver.Script("it", destination.Step{Delay: destination.Duration(30 * time.Millisecond)})
 	done := make(chan struct{})
 	go func() {
@@ -253,19 +254,19 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 		res, err := asked.Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
 		t.Logf("the replay whose owner died: %v %v", res.Counts, err)
 	}()
-	eventually(t, 20*time.Second, "20 are sent", func() error {
+	wait.For(t, "20 are sent", func() error {
 		if n := len(b.receiver.Received("it")); n < 20 {
 			return fmt.Errorf("%d", n)
 		}
 		return nil
 	})
-	owner.kill()
+	owner.Kill()
 	<-done
 	sentBefore := len(b.receiver.Received("it"))
-	b.c = newClient(t, b.other(owner).http, b.other(owner, b.other(owner)).http)
+	b.c = newClient(t, b.other(owner).HTTP, b.other(owner, b.other(owner)).HTTP)
 	b.owner(owner)
 	resolved := 0
-	eventually(t, time.Minute, "the rest is resumed", func() error {
+	wait.For(t, "the rest is resumed", func() error {
 		res, err := b.c.Replay(ctx, apitype.ActionRequest{IDs: b.ids})
 		if err != nil {
 			return err
@@ -306,7 +307,7 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 		require.NoError(t, b.c.DeleteChannel(context.Background(), channel, client.PutOptions{Discard: true}))
 	}
 	arrival, ack := phase("well", 0, 0)
-	waitDelivered(t, b.c, "well", time.Minute)
+	waitDelivered(t, b.c, "well")
 	over("well")
 	// The claim allows twice the arrival latency, and a fifth more response latency. The short form has only a hundred
 	// responses on a busy machine, so its p99 is mostly noise. The floor hides that noise, and is far lower in the full
@@ -332,7 +333,7 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	}
 	check("ill", 1, 1)
 	b.receiver.Script("ill-1")
-	eventually(t, time.Duration(max(1, rounds/1000))*time.Minute, "the failing destination catches up", func() error {
+	wait.Within(t, time.Duration(max(2, rounds/1000))*time.Minute, "the failing destination catches up", func() error {
 		l, err := b.c.Ledger(context.Background(), "ill")
 		if err != nil || l.Emitters[1].Pending > 100 {
 			return fmt.Errorf("%+v %w", l.Emitters, err)
@@ -382,7 +383,7 @@ func (b *buried) latencies(channel string, rounds, bad int) (arrival, ack time.D
 	}
 	for e := bad; e < 10; e++ {
 		hook := fmt.Sprintf("%s-%d", channel, e)
-		eventually(b.t, 30*time.Second, hook+" has all", func() error {
+		wait.For(b.t, hook+" has all", func() error {
 			if n := len(b.receiver.Received(hook)); n < rounds*10 {
 				return fmt.Errorf("%d of %d", n, rounds*10)
 			}

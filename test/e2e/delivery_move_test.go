@@ -15,6 +15,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // counted is a slow destination that counts each emitter's events.
@@ -58,7 +59,7 @@ func ownersOf(g *group, channel string) (owners []string, err error) {
 
 func waitOwners(g *group, what string, good func(owners []string) bool) {
 	g.t.Helper()
-	eventually(g.t, time.Minute, what, func() error {
+	wait.For(g.t, what, func() error {
 		owners, err := ownersOf(g, "orders")
 		if err == nil && !good(owners) {
 			err = fmt.Errorf("owners %v", owners)
@@ -113,20 +114,20 @@ func TestAPlannedMoveOfAnEmitterDuplicatesNothing(t *testing.T) {
 	}
 
 	n4 := g.add("n4")
-	n4.start()
+	n4.Start()
 	step("a node joins", func() {
 		g.nodes[0].cli("join", "n4", "--voter")
-		n4.waitReady(30 * time.Second)
+		n4.WaitReady()
 	})
 	n3 := g.byID("n3")
 	step("leadership is handed over", func() { g.follower().cli("transfer") })
 	step("a node stops", func() {
-		require.Zero(t, n3.term(30*time.Second))
+		require.Zero(t, n3.Terminate())
 		waitOwners(g, "n3 owns nothing", hasNot("n3"))
 	})
 	step("it starts again", func() {
-		n3.start()
-		n3.waitReady(30 * time.Second)
+		n3.Start()
+		n3.WaitReady()
 		waitOwners(g, "n3 has its share", has("n3"))
 	})
 	step("a node loses its vote", func() {
@@ -140,12 +141,12 @@ func TestAPlannedMoveOfAnEmitterDuplicatesNothing(t *testing.T) {
 	step("it is removed", func() {
 		g.nodes[0].cli("remove", "n3")
 		waitOwners(g, "n3 owns nothing", hasNot("n3"))
-		require.Equal(t, exitRemoved, n3.exit(30*time.Second))
+		require.Equal(t, exitRemoved, n3.WaitExit())
 	})
 	g.leave(n3)
 	stop()
 	load.Wait()
-	l := waitDelivered(t, g.client(), "orders", time.Minute)
+	l := waitDelivered(t, g.client(), "orders")
 	checkBalanced(t, l)
 	n, some := dest.duplicates()
 	require.Zero(t, n, some)

@@ -17,12 +17,13 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // replay asks any node, until one takes the request.
 func (b *buried) replay(r apitype.ActionRequest) (res apitype.ActionResult) {
 	b.t.Helper()
-	eventually(b.t, 30*time.Second, "a replay is taken", func() (err error) {
+	wait.For(b.t, "a replay is taken", func() (err error) {
 		res, err = b.c.Replay(context.Background(), r)
 		return err
 	})
@@ -32,7 +33,7 @@ func (b *buried) replay(r apitype.ActionRequest) (res apitype.ActionResult) {
 // trail returns the audit records of one kind, newest first.
 func (b *buried) trail(action string) (all []apitype.AuditRecord) {
 	b.t.Helper()
-	eventually(b.t, 20*time.Second, "the trail", func() error {
+	wait.For(b.t, "the trail", func() error {
 		list, err := b.c.Audit(context.Background(), 1000, false)
 		all = nil
 		for _, r := range list {
@@ -62,7 +63,7 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	ctx := context.Background()
 	owner := b.owner(nil)
 	through := b.other(owner)
-	b.c = through.client()
+	b.c = through.Client()
 
 	many, err := json.Marshal(map[string]any{"ids": append(append(append([]string{}, b.ids...), b.ids...), b.ids[:3]...)})
 	require.NoError(t, err)
@@ -93,7 +94,7 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	const foreign = "00112233445566778899aabbccddeeff"
 	b.receiver.Script("it")
 	ids := []string{b.ids[0], b.ids[1], b.ids[1], foreign, "no id at all", b.ids[2]}
-	eventually(t, 30*time.Second, "the emitter runs again", func() error {
+	wait.For(t, "the emitter runs again", func() error {
 		res = b.replay(apitype.ActionRequest{IDs: ids, Reason: "fixed"})
 		if s := statusOf(res)[b.ids[1]]; s == "failed" { // certainly not sent: it is starting
 			return fmt.Errorf("%v", res.Results)
@@ -125,7 +126,7 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	var mu sync.Mutex
 	delivered := map[string]int{}
 	for _, p := range []*process{through, b.other(owner, through)} {
-		c := p.client()
+		c := p.Client()
 		group.Go(func() {
 			for range 3 {
 				res, err := c.Replay(ctx, apitype.ActionRequest{IDs: b.ids[3:13]})
@@ -154,7 +155,7 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
 	b.receiver.Script("it", destination.Step{Status: 500})
-	eventually(t, 30*time.Second, "the other emitter delivers the replay", func() error {
+	wait.For(t, "the other emitter delivers the replay", func() error {
 		res = b.replay(apitype.ActionRequest{IDs: b.ids[13:14], To: "second"})
 		if s := res.Results[0].Status; s != "delivered" && s != "resolved" {
 			return fmt.Errorf("%v", res.Results)
@@ -195,8 +196,8 @@ func TestDeletingAChannelIsAudited(t *testing.T) {
 	require.Error(t, b.c.DeleteChannel(ctx, "orders", client.PutOptions{}))
 	require.NoError(t, b.c.DeleteChannel(ctx, "orders", client.PutOptions{Discard: true}))
 	for _, p := range b.nodes {
-		eventually(t, 20*time.Second, p.id+" shows both acts", func() error {
-			records, err := p.client().Audit(ctx, 100, false)
+		wait.For(t, p.ID+" shows both acts", func() error {
+			records, err := p.Client().Audit(ctx, 100, false)
 			if err != nil {
 				return err
 			}
@@ -225,10 +226,10 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	leader := b.leader()
 	if leader == owner {
 		leader = b.other(owner)
-		_, _ = b.run(0, "", "cluster", "transfer", leader.id)
-		eventually(t, 20*time.Second, "the lead moves", func() error {
+		_, _ = b.run(0, "", "cluster", "transfer", leader.ID)
+		wait.For(t, "the lead moves", func() error {
 			if l := b.leader(); l != leader {
-				return fmt.Errorf("%s leads", l.id)
+				return fmt.Errorf("%s leads", l.ID)
 			}
 			return nil
 		})
@@ -241,16 +242,16 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	}
 	done := make(chan result, 1)
 	go func() {
-		res, err := asked.client().Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
+		res, err := asked.Client().Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
 		done <- result{res, err}
 	}()
-	eventually(t, 20*time.Second, "attempts are under way", func() error {
+	wait.For(t, "attempts are under way", func() error {
 		if len(b.receiver.Received("it")) == 0 {
 			return fmt.Errorf("none yet")
 		}
 		return nil
 	})
-	leader.kill()
+	leader.Kill()
 	r := <-done
 	require.NoError(t, r.err, "the request was begun, and gets a response")
 	require.Len(t, r.res.Results, 12)
@@ -260,9 +261,9 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 			require.Contains(t, s.Detail, "not sent")
 		}
 	}
-	b.c = newClient(t, owner.http, asked.http)
+	b.c = newClient(t, owner.HTTP, asked.HTTP)
 	b.receiver.Script("it")
-	eventually(t, time.Minute, "every id can be looked up, and open dead letters are delivered", func() error {
+	wait.For(t, "every id can be looked up, and open dead letters are delivered", func() error {
 		letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{})
 		if err != nil {
 			return err
@@ -285,7 +286,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	})
 	b.sameIDs()
 	require.EqualValues(t, 12, b.ledger(b.c).Delivered)
-	eventually(t, 20*time.Second, "every intent has its outcome", func() error {
+	wait.For(t, "every intent has its outcome", func() error {
 		for _, r := range b.trail("dlq.replay") {
 			if r.Open {
 				return fmt.Errorf("%+v", r)
@@ -300,7 +301,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	b := newBuried(t, options{env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})
+	b := newBuried(t, options{Env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})
 	ctx := context.Background()
 	b.receiver.Script("it", destination.Step{Status: 410})
 	_, err := b.c.PutChannel(ctx, "orders", channelSpec("orders", `"types":["e2e.counted"],"on_invalid":"poison"`,
@@ -311,14 +312,14 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	poison := []byte(`[{"specversion":"1.0","id":"p","source":"/e2e/p","type":"other","data":1}]`)
 	sendByID(t, b.c, "orders", poison)
 	list := func() (dead []apitype.DeadLetter) {
-		eventually(t, 20*time.Second, "listed", func() error {
+		wait.For(t, "listed", func() error {
 			letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{Selector: apitype.Selector{State: "dead"}})
 			dead = letters
 			return err
 		})
 		return dead
 	}
-	eventually(t, time.Minute, "both at max_retries", func() error {
+	wait.For(t, "both at max_retries", func() error {
 		dead := list()
 		if len(dead) != 2 || dead[0].Redeliveries != 2 || dead[1].Redeliveries != 2 {
 			return fmt.Errorf("%+v", dead)
@@ -341,19 +342,19 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	}
 	quiet(10)
 	owner := b.owner(nil) // the restart, and a failover: poison gets no attempt, and the counts are kept
-	owner.kill()
-	b.c = newClient(t, b.other(owner).http, b.other(owner, b.other(owner)).http)
+	owner.Kill()
+	b.c = newClient(t, b.other(owner).HTTP, b.other(owner, b.other(owner)).HTTP)
 	b.owner(owner)
 	quiet(3)
-	owner.start()
-	owner.waitReady(30 * time.Second)
+	owner.Start()
+	owner.WaitReady()
 	b.c = b.client()
 	require.EqualValues(t, 1, b.ledger(b.c).Poison)
 	for _, r := range b.receiver.Received("it") {
 		require.NotEqual(t, "p", r.ID, "poison was attempted")
 	}
 	b.receiver.Script("it")
-	eventually(t, 30*time.Second, "a manual replay works", func() error {
+	wait.For(t, "a manual replay works", func() error {
 		res := b.replay(apitype.ActionRequest{IDs: ids})
 		if res.Counts["delivered"]+res.Counts["resolved"] != 2 {
 			return fmt.Errorf("%v", res.Results)

@@ -7,13 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/wait"
 )
 
 // Every changeable field changes repeatedly while producers write and the destination accepts. A second emitter is
@@ -33,7 +33,7 @@ func TestAChannelChangedUnderLoadLosesAndDuplicatesNothing(t *testing.T) {
 		return channelSpec("orders", extra, emitters...)
 	}
 	put := func(i int) {
-		eventually(t, 30*time.Second, "the change is taken", func() error {
+		wait.For(t, "the change is taken", func() error {
 			_, err := b.c.PutChannel(ctx, "orders", spec(i), client.PutOptions{Discard: true})
 			return err
 		})
@@ -42,12 +42,12 @@ func TestAChannelChangedUnderLoadLosesAndDuplicatesNothing(t *testing.T) {
 	waitOwned(t, b.c, "orders")
 	w := startWriters(t, "orders", b.addresses(), 2, 5)
 	for i := range scale(t, 100, 12) {
-		w.waitAcks(20, 30*time.Second)
+		w.waitAcks(20)
 		put(i + 1)
 	}
 	put(0)
 	acked := w.halt()
-	l := waitDelivered(t, b.c, "orders", time.Minute)
+	l := waitDelivered(t, b.c, "orders")
 	e := l.Emitters[0] // the others are those that went
 	require.Equal(t, "steady", e.Emitter)
 	require.Equal(t, l.Accepted, e.Delivered, "%+v", e)
@@ -66,7 +66,7 @@ func TestAChannelChangedUnderLoadLosesAndDuplicatesNothing(t *testing.T) {
 // producers are not rejected forever. A replay finally delivers all events.
 func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	t.Parallel()
-	b := newBuried(t, options{nodes: 1, single: true})
+	b := newBuried(t, options{Size: 1, Single: true})
 	ctx := context.Background()
 	hook := startReceiver(t)
 	hook.close()
@@ -78,7 +78,7 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	const sent = 100
 	for i := range sent { // 3.2 MB
 		body := fmt.Appendf(nil, `[{"specversion":"1.0","id":"%d","source":"/e2e","type":"t","data":%q}]`, i, pad)
-		eventually(t, time.Minute, "taken", func() error {
+		wait.For(t, "taken", func() error {
 			_, err := b.c.Send(ctx, "orders", body, batchType, client.SendOptions{})
 			return err
 		})
@@ -89,7 +89,7 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	require.LessOrEqual(t, int(e.Pending), (1<<20)*9/8/(32<<10)+2, "the bound holds")
 	require.Contains(t, volumeText(b.nodes[0]), "retention.max_unresolved")
 	hook.listen()
-	eventually(t, 90*time.Second, "all are delivered", func() error {
+	wait.For(t, "all are delivered", func() error {
 		letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{})
 		if err != nil {
 			return err
@@ -108,7 +108,7 @@ func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 // operator can free space by removing a file.
 func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	t.Parallel()
-	b := newBuried(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest", "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}})
+	b := newBuried(t, options{Size: 1, Single: true, Env: []string{"PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest", "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}})
 	ctx := context.Background()
 	n := b.nodes[0]
 	b.receiver.Script("it", destination.Step{Status: 410})
@@ -124,7 +124,7 @@ func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 		}
 	}
 	settled := func() (e apitype.LedgerRow) {
-		eventually(t, time.Minute, "nothing pending", func() error {
+		wait.For(t, "nothing pending", func() error {
 			if e = b.ledger(b.c); e.Pending != 0 || int(e.Accepted) != sent {
 				return fmt.Errorf("%+v", e)
 			}
@@ -138,14 +138,14 @@ func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	require.NotZero(t, e.Discarded)
 	dropped := 0
 	for _, r := range b.trail("dlq.drop") {
-		require.Equal(t, "node:"+n.id, r.Actor)
+		require.Equal(t, "node:"+n.ID, r.Actor)
 		require.Equal(t, "success", r.Result)
 		require.Contains(t, r.Reason, "max_bytes")
 		dropped += len(r.IDs)
 	}
 	require.EqualValues(t, e.Discarded, dropped)
 	du := func() (sum int64) {
-		files, err := filepath.Glob(filepath.Join(n.dlq, "*.jsonl"))
+		files, err := filepath.Glob(filepath.Join(n.DeadLetterDir, "*.jsonl"))
 		require.NoError(t, err)
 		for _, f := range files {
 			info, err := os.Stat(f)
@@ -165,7 +165,7 @@ func TestDropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	require.Equal(t, last.Events[0].Position, letters[len(letters)-1].Position)
 	// An operator removes the files, sealed or not. There is space at once, without a restart, and the dead letters stay
 	// open.
-	files, err := filepath.Glob(filepath.Join(n.dlq, "*.jsonl"))
+	files, err := filepath.Glob(filepath.Join(n.DeadLetterDir, "*.jsonl"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 	for _, f := range files {

@@ -14,6 +14,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // stepped is a cluster with a flaky destination. The first process to reach the named step kills itself with SIGKILL.
@@ -31,7 +32,7 @@ func startStepped(t *testing.T, spec func(url string) []byte) *stepped {
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
 	trigger := filepath.Join(t.TempDir(), "trigger")
-	s := &stepped{m: m, trigger: trigger, letters: map[string]apitype.DeadLetter{}, buried: &buried{group: startGroup(t, options{env: []string{
+	s := &stepped{m: m, trigger: trigger, letters: map[string]apitype.DeadLetter{}, buried: &buried{group: startGroup(t, options{Env: []string{
 		"PENSTOCK_DEAD_LETTER_SCAN=1s", "PENSTOCK_CHAOS_MODE=yes", "PENSTOCK_CHAOS_MODE_TRIGGER=" + trigger,
 	}})}}
 	s.c = s.client()
@@ -54,13 +55,13 @@ func (s *stepped) arm(point string) {
 
 // dies keeps the cluster busy until a process has died at the point, and returns that process.
 func (s *stepped) dies(point string, busy func()) (dead *process) {
-	eventually(s.t, 90*time.Second, "a process ends at "+point, func() error {
+	wait.For(s.t, "a process ends at "+point, func() error {
 		busy()
 		if _, err := os.Stat(s.trigger); err == nil {
 			return fmt.Errorf("no process has reached the point")
 		}
 		for _, p := range s.nodes {
-			if p.ended() {
+			if p.Ended() {
 				dead = p
 				return nil
 			}
@@ -75,14 +76,14 @@ func (s *stepped) killAt(point string, busy func()) {
 	s.arm(point)
 	dead := s.dies(point, busy)
 	s.send()
-	dead.start()
-	dead.waitReady(60 * time.Second)
+	dead.Start()
+	dead.WaitReady()
 }
 
 // look checks that every dead letter has kept its id and batch id.
 func (s *stepped) look() []apitype.DeadLetter {
 	var list []apitype.DeadLetter
-	eventually(s.t, 30*time.Second, "dead letters are listed", func() (err error) {
+	wait.For(s.t, "dead letters are listed", func() (err error) {
 		list, err = s.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 		return err
 	})
@@ -103,7 +104,7 @@ func (s *stepped) look() []apitype.DeadLetter {
 // settle waits until nothing is pending, and checks that each event is delivered or in exactly one dead letter.
 func (s *stepped) settle() apitype.LedgerRow {
 	var e apitype.LedgerRow
-	eventually(s.t, time.Minute, "nothing is pending", func() error {
+	wait.For(s.t, "nothing is pending", func() error {
 		if e = s.ledger(s.c); e.Pending != 0 || int(e.Accepted) != s.sent {
 			return fmt.Errorf("%+v of %d", e, s.sent)
 		}
@@ -150,13 +151,13 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 		}
 		// A volume that is gone is rebuilt by its owner, or by the next one.
 		owner := s.owner(nil)
-		owner.kill()
-		require.NoError(t, os.RemoveAll(owner.dlq))
+		owner.Kill()
+		require.NoError(t, os.RemoveAll(owner.DeadLetterDir))
 		s.arm("dlq.in_rebuild")
-		owner.start()
-		s.dies("dlq.in_rebuild", pause).start()
+		owner.Start()
+		s.dies("dlq.in_rebuild", pause).Start()
 		for _, p := range s.nodes {
-			p.waitReady(60 * time.Second)
+			p.WaitReady()
 		}
 	}
 	e := s.settle()
@@ -168,7 +169,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	s.m.mu.Unlock()
 
 	s.m.fixed.Store(true)
-	eventually(t, 2*time.Minute, "everything is delivered", func() error {
+	wait.For(t, "everything is delivered", func() error {
 		var ids []string
 		for _, l := range s.look() {
 			ids = append(ids, l.ID)

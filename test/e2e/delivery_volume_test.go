@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -19,6 +18,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // metric is the sum of a metric's samples on a node.
@@ -39,9 +39,9 @@ func (p *process) metric(name string) (sum float64) {
 func recordsOf(t *testing.T, p *process) map[string]string {
 	t.Helper()
 	var out bytes.Buffer
-	eventually(t, 20*time.Second, "an export", func() error {
+	wait.For(t, "an export", func() error {
 		out.Reset()
-		return p.client().Export(context.Background(), client.DeadLetterFilter{}, &out)
+		return p.Client().Export(context.Background(), client.DeadLetterFilter{}, &out)
 	})
 	all := map[string]string{}
 	for line := range strings.SplitSeq(strings.TrimSpace(out.String()), "\n") {
@@ -83,7 +83,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 		events = append(events, fmt.Sprintf(`{"specversion":"1.0","id":"k%d","source":"/s","type":%q,"data":{"n": %d.10, "s":"\u00e9\ud83d\ude00 ","big":228930314431312345}}`, i, kind, i))
 	}
 	sendByID(t, b.c, "orders", []byte("["+strings.Join(events, ",")+"]"))
-	eventually(t, 30*time.Second, "all are dead letters or poison", func() error {
+	wait.For(t, "all are dead letters or poison", func() error {
 		if e := b.ledger(b.c); e.Dead != 12 || e.Poison != 4 {
 			return fmt.Errorf("%+v", e)
 		}
@@ -102,19 +102,19 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 		}
 		return nil
 	}
-	owner.kill()
-	require.NoError(t, os.RemoveAll(owner.dlq))
-	owner.start()
-	owner.waitReady(30 * time.Second)
-	eventually(t, time.Minute, "rebuilt after the volume was deleted", func() error { return same(b.owner(nil)) })
+	owner.Kill()
+	require.NoError(t, os.RemoveAll(owner.DeadLetterDir))
+	owner.Start()
+	owner.WaitReady()
+	wait.For(t, "rebuilt after the volume was deleted", func() error { return same(b.owner(nil)) })
 
 	owner = b.owner(nil)
-	owner.kill()
-	require.NoError(t, os.RemoveAll(owner.dlq))
-	require.NoError(t, os.RemoveAll(owner.dir))
-	b.c = newClient(t, b.other(owner).http, b.other(owner, b.other(owner)).http)
+	owner.Kill()
+	require.NoError(t, os.RemoveAll(owner.DeadLetterDir))
+	require.NoError(t, os.RemoveAll(owner.DataDir))
+	b.c = newClient(t, b.other(owner).HTTP, b.other(owner, b.other(owner)).HTTP)
 	next := b.owner(owner)
-	eventually(t, time.Minute, "rebuilt after the disk was lost", func() error { return same(next) })
+	wait.For(t, "rebuilt after the disk was lost", func() error { return same(next) })
 	letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{})
 	require.NoError(t, err)
 	require.Len(t, letters, 16)
@@ -143,13 +143,13 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 func TestNodeCleansUpADirtyVolume(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	b := newBuried(t, options{nodes: 1, single: true})
+	b := newBuried(t, options{Size: 1, Single: true})
 	b.receiver.Script("it", destination.Step{Status: 410})
 	_, err := b.c.PutChannel(context.Background(), "orders", channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`)), client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
 	sendByID(t, b.c, "orders", batch("d", 0, 8))
-	eventually(t, 30*time.Second, "dead letters", func() error {
+	wait.For(t, "dead letters", func() error {
 		if e := b.ledger(b.c); e.Dead != 8 {
 			return fmt.Errorf("%+v", e)
 		}
@@ -157,8 +157,8 @@ func TestNodeCleansUpADirtyVolume(t *testing.T) {
 	})
 	n := b.nodes[0]
 	want := recordsOf(t, n)
-	n.kill()
-	path := func(name string) string { return filepath.Join(n.dlq, name) }
+	n.Kill()
+	path := func(name string) string { return filepath.Join(n.DeadLetterDir, name) }
 	active, err := os.ReadFile(path("active.jsonl"))
 	require.NoError(t, err)
 	lines := strings.SplitAfter(strings.TrimSpace(string(active)), "\n")
@@ -169,10 +169,10 @@ func TestNodeCleansUpADirtyVolume(t *testing.T) {
 	require.NoError(t, os.WriteFile(path("sealed-0000000000000002.jsonl.tmp"), []byte(lines[0]), 0o600))
 	require.NoError(t, os.WriteFile(path("notes.txt"), []byte("an operator's"), 0o644))
 	require.NoError(t, os.WriteFile(path("sealed-0000000000000001.jsonl"), []byte("x"), 0o600)) // a 1-byte file
-	n.start()
-	n.waitReady(30 * time.Second)
+	n.Start()
+	n.WaitReady()
 
-	eventually(t, 30*time.Second, "every record is in the volume again", func() error {
+	wait.For(t, "every record is in the volume again", func() error {
 		if have := recordsOf(t, n); fmt.Sprint(have) != fmt.Sprint(want) {
 			return fmt.Errorf("%d records of %d", len(have), len(want))
 		}
@@ -191,7 +191,7 @@ func TestNodeCleansUpADirtyVolume(t *testing.T) {
 	notes, err := os.ReadFile(path("notes.txt"))
 	require.NoError(t, err)
 	require.Equal(t, "an operator's", string(notes))
-	files, err := os.ReadDir(n.dlq)
+	files, err := os.ReadDir(n.DeadLetterDir)
 	require.NoError(t, err)
 	sealed := 0
 	for _, f := range files {
@@ -206,7 +206,7 @@ func TestNodeCleansUpADirtyVolume(t *testing.T) {
 	for id := range want {
 		b.ids = append(b.ids, id)
 	}
-	eventually(t, 30*time.Second, "replayable", func() error {
+	wait.For(t, "replayable", func() error {
 		res := b.replay(apitype.ActionRequest{IDs: b.ids})
 		if res.Counts["delivered"]+res.Counts["resolved"] != 8 {
 			return fmt.Errorf("%v", res.Results)
@@ -221,17 +221,17 @@ func mounted(t *testing.T) *group {
 	t.Helper()
 	g := newGroup(t, options{})
 	for _, p := range g.nodes {
-		require.NoError(t, os.MkdirAll(p.dlq, 0o700))
-		if err := syscall.Mount("tmpfs", p.dlq, "tmpfs", 0, "size=1m"); err != nil {
+		require.NoError(t, os.MkdirAll(p.DeadLetterDir, 0o700))
+		if err := syscall.Mount("tmpfs", p.DeadLetterDir, "tmpfs", 0, "size=1m"); err != nil {
 			t.Skipf("needs the right to mount: %v", err)
 		}
-		t.Cleanup(func() { _ = syscall.Unmount(p.dlq, syscall.MNT_DETACH) })
+		t.Cleanup(func() { _ = syscall.Unmount(p.DeadLetterDir, syscall.MNT_DETACH) })
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(20 * time.Second)
+		p.WaitReady()
 	}
 	return g
 }
@@ -255,14 +255,14 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	}
 	allDead := func(what string) {
 		t.Helper()
-		eventually(t, time.Minute, what, func() error {
+		wait.For(t, what, func() error {
 			if e := b.ledger(b.c); e.Pending != 0 || int(e.Dead) != sent {
 				return fmt.Errorf("%+v of %d", e, sent)
 			}
 			return nil
 		})
 	}
-	filler := func(p *process) string { return filepath.Join(p.dlq, "filler") }
+	filler := func(p *process) string { return filepath.Join(p.DeadLetterDir, "filler") }
 	fill := func(p *process) {
 		f, err := os.Create(filler(p))
 		require.NoError(t, err)
@@ -291,7 +291,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 		}
 	}
 	send()
-	eventually(t, time.Minute, "held", func() error {
+	wait.For(t, "held", func() error {
 		sum := 0.0
 		for _, p := range b.nodes {
 			sum += p.metric("penstock_emit_blocked")
@@ -309,34 +309,34 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 
 	owner := b.owner(nil)
 	// The file system becomes read-only, so newly opened files cannot be written.
-	eventually(t, time.Minute, "the active file is sealed, since a replay failed", func() error {
+	wait.For(t, "the active file is sealed, since a replay failed", func() error {
 		b.replay(apitype.ActionRequest{IDs: ids(mustLetters(t, b))})
 		if owner = b.owner(nil); owner == nil {
 			return fmt.Errorf("no owner")
 		}
-		if _, err := os.Stat(filepath.Join(owner.dlq, "active.jsonl")); err == nil {
+		if _, err := os.Stat(filepath.Join(owner.DeadLetterDir, "active.jsonl")); err == nil {
 			return fmt.Errorf("there is one")
 		}
 		return nil
 	})
-	require.NoError(t, syscall.Mount(owner.dlq, owner.dlq, "", syscall.MS_BIND, ""))
-	t.Cleanup(func() { _ = syscall.Unmount(owner.dlq, syscall.MNT_DETACH) })
-	require.NoError(t, syscall.Mount("", owner.dlq, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	require.NoError(t, syscall.Mount(owner.DeadLetterDir, owner.DeadLetterDir, "", syscall.MS_BIND, ""))
+	t.Cleanup(func() { _ = syscall.Unmount(owner.DeadLetterDir, syscall.MNT_DETACH) })
+	require.NoError(t, syscall.Mount("", owner.DeadLetterDir, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 	send()
 	moved := b.owner(owner)
 	allDead("buried while one volume is read-only")
-	require.NotEqual(t, owner.id, moved.id)
-	require.NoError(t, syscall.Unmount(owner.dlq, syscall.MNT_DETACH))
+	require.NotEqual(t, owner.ID, moved.ID)
+	require.NoError(t, syscall.Unmount(owner.DeadLetterDir, syscall.MNT_DETACH))
 	b.receiver.Script("it")
 	send()
-	eventually(t, time.Minute, "delivery goes on", func() error {
+	wait.For(t, "delivery goes on", func() error {
 		if e := b.ledger(b.c); e.Pending != 0 || e.Delivered < 5 {
 			return fmt.Errorf("%+v", e)
 		}
 		return nil
 	})
-	eventually(t, time.Minute, "the fixed volume works again", func() error {
-		if b, err := os.ReadFile(owner.logTo); err != nil || !bytes.Contains(b, []byte("dead-letter volume works again")) {
+	wait.For(t, "the fixed volume works again", func() error {
+		if b, err := os.ReadFile(owner.Log); err != nil || !bytes.Contains(b, []byte("dead-letter volume works again")) {
 			return fmt.Errorf("the node has not reported it: %v", err)
 		}
 		return nil

@@ -10,27 +10,28 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // onSmallDisk mounts a separate file system of the given MiB for a node. It skips the test if it cannot mount.
 func (p *process) onSmallDisk(size int) {
 	p.g.t.Helper()
-	for _, dir := range []string{p.dir, p.dlq} {
+	for _, dir := range []string{p.DataDir, p.DeadLetterDir} {
 		require.NoError(p.g.t, os.MkdirAll(dir, 0o755))
 	}
-	if err := syscall.Mount("tmpfs", p.dir, "tmpfs", 0, fmt.Sprintf("size=%dm", size)); err != nil {
+	if err := syscall.Mount("tmpfs", p.DataDir, "tmpfs", 0, fmt.Sprintf("size=%dm", size)); err != nil {
 		p.g.t.Skipf("a small file system cannot be mounted here (as root on Linux it can): %v", err)
 	}
 	p.g.t.Cleanup(func() {
-		p.kill()
-		if err := syscall.Unmount(p.dir, syscall.MNT_DETACH); err != nil {
-			p.g.t.Errorf("unmount %s: %v", p.dir, err)
+		p.Kill()
+		if err := syscall.Unmount(p.DataDir, syscall.MNT_DETACH); err != nil {
+			p.g.t.Errorf("unmount %s: %v", p.DataDir, err)
 		}
 	})
 }
@@ -38,7 +39,7 @@ func (p *process) onSmallDisk(size int) {
 // fill uses up the node's disk, including any space that the node frees meanwhile.
 func (p *process) fill() {
 	p.g.t.Helper()
-	f, err := os.OpenFile(filepath.Join(p.dir, "filler"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(filepath.Join(p.DataDir, "filler"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(p.g.t, err)
 	defer f.Close()
 	block := make([]byte, 64<<10)
@@ -53,7 +54,7 @@ func (p *process) fill() {
 
 func (p *process) freeUp() {
 	p.g.t.Helper()
-	require.NoError(p.g.t, os.Remove(filepath.Join(p.dir, "filler")))
+	require.NoError(p.g.t, os.Remove(filepath.Join(p.DataDir, "filler")))
 }
 
 // The disks of all nodes are completely full. Events are rejected with 507 before anything fails. Outcomes are
@@ -61,15 +62,15 @@ func (p *process) freeUp() {
 // acknowledged event is lost.
 func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 	systems.Only(t)
-	g := newGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "8MiB"})
+	g := newGroup(t, options{SegmentBytes: "4MiB", SnapshotBytes: "8MiB"})
 	for _, p := range g.nodes {
 		p.onSmallDisk(96)
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 	c := g.client()
 	ctx := context.Background()
@@ -95,7 +96,7 @@ func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 	}
 	// Every node rejects events with the reason, and reports it in readiness and metrics.
 	for _, p := range g.nodes {
-		eventually(t, 20*time.Second, p.id+" returns 507", func() error {
+		wait.For(t, p.ID+" returns 507", func() error {
 			status, response := p.post("/v1/channels/full/events", batchType, batch("full", 1_000_000, 1))
 			if status != http.StatusInsufficientStorage || !strings.Contains(response, "storage-full") {
 				return fmt.Errorf("%d %s", status, response)
@@ -124,21 +125,21 @@ func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 		require.Len(t, l.Emitters, 1)
 		return l.Emitters[0].Delivered
 	}
-	eventually(t, 60*time.Second, "outcomes on full disks", func() error {
+	wait.For(t, "outcomes on full disks", func() error {
 		if n := resolved(); n < uint64(pending) {
 			return fmt.Errorf("%d of %d", n, pending)
 		}
 		return nil
 	})
 	for _, p := range g.nodes {
-		require.False(t, p.ended(), "a full disk ended %s\n%s", p.id, tailOf(p.logTo, 3000))
+		require.False(t, p.Ended(), "a full disk ended %s\n%s", p.ID, testcluster.Tail(p.Log, 3000))
 	}
 	// Killed, they start on a full disk.
 	for _, p := range g.nodes {
-		p.kill()
-		p.start()
+		p.Kill()
+		p.Start()
 	}
-	eventually(t, 60*time.Second, "a leader on full disks", func() error {
+	wait.For(t, "a leader on full disks", func() error {
 		_, err := c.Ledger(ctx, "full")
 		return err
 	})
@@ -149,10 +150,10 @@ func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 		p.freeUp()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 	send(2_000_000, 100)
-	waitDelivered(t, c, "full", 30*time.Second)
+	waitDelivered(t, c, "full")
 	delivered := map[string]int{}
 	for _, r := range hook.all() {
 		if r.status == 200 {

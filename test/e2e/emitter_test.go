@@ -12,6 +12,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // scale returns the full size with PENSTOCK_FULL=1, and a reduced size otherwise.
@@ -54,9 +55,9 @@ func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 	var with, without []float64
 	for round := range runs {
 		// Deliver the other destination's backlog first, so that both kinds of run start alike.
-		waitDelivered(t, c, "both", 60*time.Second)
+		waitDelivered(t, c, "both")
 		without = append(without, rate())
-		waitDelivered(t, c, "both", 60*time.Second)
+		waitDelivered(t, c, "both")
 		bad.close()
 		with = append(with, rate())
 		if round == 0 {
@@ -64,7 +65,7 @@ func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 		}
 		bad.listen()
 	}
-	l := waitDelivered(t, c, "both", 90*time.Second)
+	l := waitDelivered(t, c, "both")
 	for _, e := range l.Emitters {
 		require.EqualValues(t, sent, e.Delivered, e.Emitter)
 		require.Zero(t, e.Dead, e.Emitter)
@@ -100,7 +101,7 @@ func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 		sent := time.Now() // before the request, because the linger may begin long before a slow response arrives
 		_, err := c.Send(ctx, "silence", batch("s", i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)
-		eventually(t, 2*time.Second, "delivered within linger plus 1 s", func() error {
+		wait.For(t, "delivered within linger plus 1 s", func() error {
 			if n := hook.count(); n <= i {
 				return fmt.Errorf("%d requests", n)
 			}
@@ -113,7 +114,7 @@ func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 // waitOwned waits until each emitter of the channel has an owner.
 func waitOwned(t *testing.T, c *client.Client, channel string) {
 	t.Helper()
-	eventually(t, 15*time.Second, "owners", func() error {
+	wait.For(t, "owners", func() error {
 		l, err := c.Ledger(context.Background(), channel)
 		if err != nil {
 			return err
@@ -149,12 +150,12 @@ func TestOwnersSpreadAndMove(t *testing.T) {
 	require.Equal(t, map[string]int{"n1": 2, "n2": 2, "n3": 2}, owners)
 
 	dead := g.follower()
-	dead.kill()
+	dead.Kill()
 	_, err = c.Send(ctx, "spread", batch("moved", 0, 10), batchType, client.SendOptions{})
 	require.NoError(t, err)
-	l = waitDelivered(t, c, "spread", 20*time.Second)
+	l = waitDelivered(t, c, "spread")
 	for _, e := range l.Emitters {
 		require.EqualValues(t, 10, e.Delivered, e.Emitter)
-		require.NotEqual(t, dead.id, e.Owner)
+		require.NotEqual(t, dead.ID, e.Owner)
 	}
 }

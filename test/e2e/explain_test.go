@@ -4,12 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 )
 
 // The test covers delivered, pending and dead-lettered events. For a duplicate, explain points to the original.
@@ -39,7 +39,7 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	}
 	until := func(id, state string) apitype.Delivery {
 		var d apitype.Delivery
-		eventually(t, 10*time.Second, id+" "+state, func() error {
+		wait.For(t, id+" "+state, func() error {
 			d = explain(id)
 			if d.State == state && (state != "pending" || d.Attempts > 0) {
 				return nil

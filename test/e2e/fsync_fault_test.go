@@ -17,6 +17,8 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // I11: one fsync fails on the leader, then on a follower. The process exits with code 10, and acks resume within 3 s.
@@ -30,10 +32,10 @@ func TestFailedFsyncEndsOnlyThatNode(t *testing.T) {
 			victim = g.leader()
 		}
 		strace(t, victim, "error=EIO:when=1")
-		require.Equal(t, 10, victim.exit(20*time.Second), "%s", tailOf(victim.logTo, 2000))
+		require.Equal(t, 10, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
 		ackAfter(t, w, time.Now(), 3*time.Second)
-		victim.start()
-		victim.waitReady(30 * time.Second)
+		victim.Start()
+		victim.WaitReady()
 	}
 	checkStored(t, g, "load", w.halt())
 }
@@ -46,8 +48,8 @@ func TestHungFsyncOfTheLeaderBlocksNoOtherNode(t *testing.T) {
 	g, w := tracedGroup(t)
 	victim := g.leader()
 	trace, detach := strace(t, victim, "delay_enter=60s:when=1")
-	eventually(t, 10*time.Second, "a hung fsync", func() error {
-		if !bytes.Contains([]byte(tailOf(trace, 1<<20)), []byte("fdatasync(")) {
+	wait.For(t, "a hung fsync", func() error {
+		if !bytes.Contains([]byte(testcluster.Tail(trace, 1<<20)), []byte("fdatasync(")) {
 			return fmt.Errorf("none yet")
 		}
 		return nil
@@ -56,16 +58,16 @@ func TestHungFsyncOfTheLeaderBlocksNoOtherNode(t *testing.T) {
 	took := ackAfter(t, w, hung.Add(50*time.Millisecond), 3*time.Second) // acks from before the hang may still arrive
 	t.Logf("next ack %s after the fsync hung", took.Round(time.Millisecond))
 	require.NotEqual(t, victim, g.leader())
-	eventually(t, 30*time.Second, "the stalled node gives up", func() error {
-		if !strings.Contains(tailOf(victim.logTo, 1<<20), "exiting after a fatal error") {
+	wait.For(t, "the stalled node gives up", func() error {
+		if !strings.Contains(testcluster.Tail(victim.Log, 1<<20), "exiting after a fatal error") {
 			return errors.New("not yet")
 		}
 		return nil
 	})
 	detach() // a thread that strace delays cannot end before
-	require.Equal(t, 10, victim.exit(15*time.Second), "%s", tailOf(victim.logTo, 2000))
-	victim.start()
-	victim.waitReady(30 * time.Second)
+	require.Equal(t, 10, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+	victim.Start()
+	victim.WaitReady()
 	checkStored(t, g, "load", w.halt())
 }
 
@@ -76,7 +78,7 @@ func tracedGroup(t *testing.T) (*group, *writers) {
 	_, err := g.client().PutChannel(context.Background(), "load", channelSpec("load", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 8, 5)
-	w.waitAcks(200, 20*time.Second)
+	w.waitAcks(200)
 	return g, w
 }
 
@@ -95,8 +97,8 @@ func requireStrace(t *testing.T) {
 // test. Its output file shows each call.
 func strace(t *testing.T, p *process, inject string) (trace string, detach func()) {
 	t.Helper()
-	pid := p.pid()
-	trace = filepath.Join(p.g.dir, "strace-"+p.id+".txt")
+	pid := p.Pid()
+	trace = filepath.Join(p.g.cluster.Dir, "strace-"+p.ID+".txt")
 	var stderr bytes.Buffer
 	cmd := exec.Command("strace", "-f", "-o", trace, "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:"+inject, "-p", strconv.Itoa(pid))
 	cmd.Stderr = &stderr
@@ -111,7 +113,7 @@ func strace(t *testing.T, p *process, inject string) (trace string, detach func(
 	t.Cleanup(func() {
 		detach()
 		if t.Failed() {
-			t.Logf("strace of %s: %s\n%s", p.id, stderr.String(), tailOf(trace, 1000))
+			t.Logf("strace of %s: %s\n%s", p.ID, stderr.String(), testcluster.Tail(trace, 1000))
 		}
 	})
 	return trace, detach
@@ -120,7 +122,7 @@ func strace(t *testing.T, p *process, inject string) (trace string, detach func(
 // ackAfter waits for an ack later than the given time, and returns the delay.
 func ackAfter(t *testing.T, w *writers, since time.Time, within time.Duration) time.Duration {
 	t.Helper()
-	eventually(t, within, "an ack", func() error {
+	wait.Within(t, within, "an ack", func() error {
 		if w.lastAck.Load() > since.UnixNano() {
 			return nil
 		}

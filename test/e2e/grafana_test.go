@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/wait"
 )
 
 // busyPanels must show more than 0 for a channel with traffic and a failing destination.
@@ -58,7 +60,7 @@ func dashboardQueries(t *testing.T) map[string]string {
 func requireDashboardData(t *testing.T, addr string, send func() error) {
 	open := dashboardQueries(t)
 	variables := strings.NewReplacer("$channel", "orders", "$emitter", "(files|hook)", "$__rate_interval", "2m")
-	eventually(t, 60*time.Second, "every query of the dashboard has data", func() error {
+	wait.For(t, "every query of the dashboard has data", func() error {
 		errs := []error{send()}
 		for query, title := range open {
 			value, err := highestValue(addr, variables.Replace(query))

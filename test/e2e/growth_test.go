@@ -19,12 +19,13 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // memoryOf returns a process's resident memory, the anonymous part of it, and its peak.
 func (p *process) memoryOf() (rss, anon, peak int64) {
 	p.g.t.Helper()
-	pid := p.pid()
+	pid := p.Pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(p.g.t, err)
 	for line := range strings.SplitSeq(string(b), "\n") {
@@ -65,7 +66,7 @@ func small(buf *bytes.Buffer, writer, first, n int) []byte {
 func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 10_000_000, 200_000)
-	g := startGroup(t, options{segmentBytes: "64MiB", snapshotBytes: "128MiB"})
+	g := startGroup(t, options{SegmentBytes: "64MiB", SnapshotBytes: "128MiB"})
 	ctx := context.Background()
 	_, err := g.client().PutChannel(ctx, "many", channelSpec("many",
 		`"dedup":{"window":"1h","max_keys":20000000},"retention":{"keep":"0s","max_unresolved":"100GiB"}`,
@@ -81,7 +82,7 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 			var buf bytes.Buffer
 			for n := int(next.Add(1)); n*batch <= total; n = int(next.Add(1)) {
 				body := slices.Clone(small(&buf, w, n*batch, batch))
-				eventually(t, 60*time.Second, "an ack", func() error {
+				wait.For(t, "an ack", func() error {
 					_, err := c.Send(ctx, "many", body, batchType, client.SendOptions{})
 					return err
 				})
@@ -94,18 +95,18 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 	limit := int64(1 << 30)
 	for _, p := range g.nodes {
 		rss, anon, peak := p.memoryOf()
-		t.Logf("%s with %d pending: %d MiB resident, %d MiB of it not of files, at most %d MiB", p.id, total, rss>>20, anon>>20, peak>>20)
+		t.Logf("%s with %d pending: %d MiB resident, %d MiB of it not of files, at most %d MiB", p.ID, total, rss>>20, anon>>20, peak>>20)
 		require.Less(t, anon, limit)
 	}
-	for _, stop := range []func(p *process){func(p *process) { p.kill() }, func(p *process) { p.term(40 * time.Second) }} {
+	for _, stop := range []func(p *process){func(p *process) { p.Kill() }, func(p *process) { p.Terminate() }} {
 		victim := g.follower()
 		stop(victim)
 		began := time.Now()
-		victim.start()
-		victim.waitReady(120 * time.Second)
+		victim.Start()
+		victim.WaitReady()
 		took := time.Since(began)
 		rss, anon, peak := victim.memoryOf()
-		t.Logf("%s ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", victim.id, took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
+		t.Logf("%s ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", victim.ID, took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
 		require.Less(t, took, 10*time.Second)
 		require.Less(t, anon, limit)
 		status, response := victim.post("/v1/channels/many/events", batchType, small(&bytes.Buffer{}, 9, int(took), 1))
@@ -120,7 +121,7 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 10<<10, 128)
-	g := startGroup(t, options{nodes: 1, single: true, segmentBytes: "64MiB", snapshotBytes: "128MiB"})
+	g := startGroup(t, options{Size: 1, Single: true, SegmentBytes: "64MiB", SnapshotBytes: "128MiB"})
 	ctx := context.Background()
 	c := g.client()
 	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", `"retention":{"keep":"24h"}`), client.PutOptions{})
@@ -131,13 +132,13 @@ func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 	s, err := c.Cluster(ctx)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, max(s.FirstIndex, 1), "all is retained")
-	require.Greater(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(total)*mib*9/10)
+	require.Greater(t, dirSize(t, filepath.Join(p.DataDir, "wal")), int64(total)*mib*9/10)
 	t.Logf("%d MiB in %v", total, time.Since(began).Round(time.Second))
-	for _, stop := range []func(){p.kill, func() { p.term(40 * time.Second) }} {
+	for _, stop := range []func(){p.Kill, func() { p.Terminate() }} {
 		stop()
 		began := time.Now()
-		p.start()
-		p.waitReady(120 * time.Second)
+		p.Start()
+		p.WaitReady()
 		took := time.Since(began)
 		rss, anon, peak := p.memoryOf()
 		t.Logf("ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
@@ -154,7 +155,7 @@ func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 func TestMemoryIsFlatUnderFullLoad(t *testing.T) {
 	systems.Only(t)
 	minutes := scale(t, 600, 12) // seconds
-	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
+	g := startGroup(t, options{SegmentBytes: "8MiB", SnapshotBytes: "16MiB"})
 	ctx := context.Background()
 	window := fmt.Sprintf("%ds", max(minutes/10, 1))
 	_, err := g.client().PutChannel(ctx, "flat", channelSpec("flat",
@@ -166,11 +167,11 @@ func TestMemoryIsFlatUnderFullLoad(t *testing.T) {
 		time.Sleep(time.Duration(minutes) * time.Second / 60)
 		for _, p := range g.nodes {
 			_, anon, _ := p.memoryOf()
-			samples[p.id] = append(samples[p.id], anon)
+			samples[p.ID] = append(samples[p.ID], anon)
 		}
 	}
 	require.Greater(t, len(w.halt()), 100*minutes, "without load nothing grows")
-	waitDelivered(t, g.client(), "flat", 120*time.Second)
+	waitDelivered(t, g.client(), "flat")
 	for id, all := range samples {
 		second, last := slices.Sorted(slices.Values(all[20:40])), slices.Sorted(slices.Values(all[40:60]))
 		t.Logf("%s: median of the second third %d MiB, of the last %d MiB; %d acks", id, second[10]>>20, last[10]>>20, w.count())

@@ -22,6 +22,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 )
 
 const batchType = "application/cloudevents-batch+json"
@@ -126,10 +127,10 @@ func (w *writers) halt() map[string]bool {
 }
 
 // waitAcks waits until n more events are acknowledged.
-func (w *writers) waitAcks(n int, within time.Duration) {
+func (w *writers) waitAcks(n int) {
 	w.t.Helper()
 	start := w.count()
-	eventually(w.t, within, fmt.Sprintf("%d more acks", n), func() error {
+	wait.For(w.t, fmt.Sprintf("%d more acks", n), func() error {
 		if got := w.count() - start; got < n {
 			return fmt.Errorf("%d so far", got)
 		}
@@ -156,7 +157,7 @@ func tailAll(t *testing.T, p *process, channel string) []stored {
 	var out []stored
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	c := p.client()
+	c := p.Client()
 	from := apitype.Position{}
 	for {
 		end, err := c.Tail(ctx, channel, client.TailOptions{From: from, Limit: 5000}, func(e client.TailEvent) error {
@@ -194,7 +195,7 @@ func checkStored(t *testing.T, g *group, channel string, acked map[string]bool) 
 	}
 	for _, p := range g.nodes[1:] {
 		if !slices.Equal(first, tailAll(t, p, channel)) {
-			require.FailNow(t, "tails differ", "%s does not show what %s shows", p.id, g.nodes[0].id)
+			require.FailNow(t, "tails differ", "%s does not show what %s shows", p.ID, g.nodes[0].ID)
 		}
 	}
 	return first
@@ -203,17 +204,17 @@ func checkStored(t *testing.T, g *group, channel string, acked map[string]bool) 
 // waitApplied waits until all nodes have applied the same index and have the same state hash there.
 func waitApplied(t *testing.T, g *group) {
 	t.Helper()
-	eventually(t, 30*time.Second, "equal state on all nodes", func() error {
+	wait.For(t, "equal state on all nodes", func() error {
 		hashes := map[string][]string{}
 		for _, p := range g.nodes {
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-			s, err := p.client().Cluster(ctx)
+			s, err := p.Client().Cluster(ctx)
 			cancel()
 			if err != nil {
 				return err
 			}
 			at := fmt.Sprintf("%d %s", s.StateHash.Index, s.StateHash.Hash)
-			hashes[at] = append(hashes[at], p.id)
+			hashes[at] = append(hashes[at], p.ID)
 		}
 		if len(hashes) == 1 {
 			return nil
@@ -223,10 +224,11 @@ func waitApplied(t *testing.T, g *group) {
 }
 
 // waitDelivered waits until nothing of the channel is pending and gives the balanced ledger.
-func waitDelivered(t *testing.T, c *client.Client, channel string, within time.Duration) apitype.Ledger {
+func waitDelivered(t *testing.T, c *client.Client, channel string) apitype.Ledger {
 	t.Helper()
 	var l apitype.Ledger
-	eventually(t, within, "everything of "+channel+" resolved", func() error {
+	const limit = 5 * time.Minute // Some tests leave a large backlog.
+	wait.Within(t, limit, "everything of "+channel+" resolved", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
 		var err error
@@ -255,7 +257,7 @@ func checkBalanced(t *testing.T, l apitype.Ledger) {
 // byID is the process of a node.
 func (g *group) byID(id string) *process {
 	for _, p := range g.nodes {
-		if p.id == id {
+		if p.ID == id {
 			return p
 		}
 	}
@@ -298,7 +300,7 @@ func atLeastAccepted(c *client.Client, channel string, n uint64) error {
 // sendByID retries a batch with the same ids until it is acknowledged, as a producer does during a leader change.
 func sendByID(t *testing.T, c *client.Client, channel string, body []byte) {
 	t.Helper()
-	eventually(t, 20*time.Second, "an ack", func() error {
+	wait.For(t, "an ack", func() error {
 		_, err := c.Send(context.Background(), channel, body, batchType, client.SendOptions{})
 		return err
 	})

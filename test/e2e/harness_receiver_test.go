@@ -134,7 +134,7 @@ func deliveredFiles(t *testing.T, g *group, dir string) map[string]int {
 	t.Helper()
 	byName := map[string]string{}
 	for _, p := range g.nodes {
-		names, err := filepath.Glob(filepath.Join(p.dir, dir, "*.ndjson"))
+		names, err := filepath.Glob(filepath.Join(p.DataDir, dir, "*.ndjson"))
 		require.NoError(t, err)
 		for _, n := range names {
 			byName[filepath.Base(n)] = n

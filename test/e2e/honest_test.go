@@ -29,7 +29,7 @@ type honestProducer struct {
 func (g *group) honestly(t require.TestingT, token string, d time.Duration) (took latencies) {
 	producer := honestProducer{Token: token, For: d}
 	for _, p := range g.nodes {
-		producer.URLs = append(producer.URLs, "http://"+p.http+"/v1/channels/orders/events")
+		producer.URLs = append(producer.URLs, "http://"+p.HTTP+"/v1/channels/orders/events")
 	}
 	config, err := json.Marshal(producer)
 	require.NoError(t, err)

@@ -23,7 +23,7 @@ func TestASignedWebhookGoesThroughAnyNodeToItsDestination(t *testing.T) {
 	arrived := make(chan http.Header, 100)
 	web := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { arrived <- r.Header }))
 	t.Cleanup(web.Close)
-	g, k := startGuarded(t, options{env: []string{"PENSTOCK_SECRET_IN=" + secret}}, map[string][]string{"root": oneOfEach["root"]})
+	g, k := startGuarded(t, options{Env: []string{"PENSTOCK_SECRET_IN=" + secret}}, map[string][]string{"root": oneOfEach["root"]})
 	c := g.client()
 	applied, err := c.PutChannel(t.Context(), "in", fmt.Appendf(nil, `{"semantics":"at-least-once","order":"key","key_from":["/k"],
 		"inbound":{"scheme":"standard-webhooks","secrets":["${env:PENSTOCK_SECRET_IN}"]},"emitters":[%s]}`,
@@ -35,7 +35,7 @@ func TestASignedWebhookGoesThroughAnyNodeToItsDestination(t *testing.T) {
 		id, now := fmt.Sprint("msg", i), time.Now()
 		signature, err := sender.Sign(id, now, []byte(body))
 		require.NoError(t, err)
-		req, err := http.NewRequest(http.MethodPost, "http://"+g.nodes[i].http+"/v1/channels/in/inbound", strings.NewReader(body))
+		req, err := http.NewRequest(http.MethodPost, "http://"+g.nodes[i].HTTP+"/v1/channels/in/inbound", strings.NewReader(body))
 		require.NoError(t, err)
 		req.Header = http.Header{
 			"Content-Type": {"application/json"}, "Webhook-Id": {id}, "Webhook-Timestamp": {fmt.Sprint(now.Unix())}, "Webhook-Signature": {signature},
@@ -43,7 +43,7 @@ func TestASignedWebhookGoesThroughAnyNodeToItsDestination(t *testing.T) {
 		status, response := roundTrip(t, req)
 		require.Equal(t, 200, status, response)
 	}
-	ledger := waitDelivered(t, c, "in", time.Minute).Emitters[0]
+	ledger := waitDelivered(t, c, "in").Emitters[0]
 	require.Equal(t, []uint64{1, 2}, []uint64{ledger.Delivered, ledger.Poison})
 
 	header := <-arrived

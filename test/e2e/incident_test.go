@@ -12,11 +12,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // follow waits until the status has a finding that matches, and returns the command that the finding prints.
@@ -28,7 +29,7 @@ func (g *group) follow(finding string) []string {
 // The user knows only "penstock status", and types what it prints.
 func TestTheFirstCommandNamesTheCauseAndItsAdviceFixesIt(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	var fixed atomic.Bool
 	billing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("ce-type") == "order.refunded" && !fixed.Load() {
@@ -70,9 +71,9 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceFixesIt(t *testing.T) {
 	require.Contains(t, out, "keyed/billing delivers again")
 	g.run(0, "", append(down, "--wait=50s")...)
 	for _, name := range []string{"leads", "orders", "keyed"} {
-		require.EqualValues(t, 36, waitDelivered(t, g.client(), name, time.Minute).Emitters[0].Delivered, name)
+		require.EqualValues(t, 36, waitDelivered(t, g.client(), name).Emitters[0].Delivered, name)
 	}
-	eventually(t, time.Minute, "no finding about an emitter", func() error {
+	wait.For(t, "no finding about an emitter", func() error {
 		if out, _ := g.run(0, "", "status"); regexp.MustCompile(`(critical|warning): \w+/`).MatchString(out) {
 			return fmt.Errorf("%s", out)
 		}
@@ -91,14 +92,14 @@ func TestTheDemoFailsAndItsPrintedCommandsFixIt(t *testing.T) {
 	require.NoError(t, dev.Start())
 	t.Cleanup(func() { _ = dev.Process.Kill(); _ = dev.Wait() })
 	var guide []string
-	eventually(t, time.Minute, "the demo's guide", func() error {
-		text := tailOf(log, 1<<20)
+	wait.For(t, "the demo's guide", func() error {
+		text := testcluster.Tail(log, 1<<20)
 		if guide = regexp.MustCompile(`(?s)console: http://(\S+)/console\n.*curl -X POST (\S+/fix)\n.*?penstock (dlq replay[^\n]*)\n`).FindStringSubmatch(text); guide == nil {
 			return fmt.Errorf("%s", text)
 		}
 		return nil
 	})
-	g := &group{t: t, nodes: []*process{{http: guide[1]}}}
+	g := &group{t: t, nodes: []*process{{Node: &testcluster.Node{HTTP: guide[1]}}}}
 	g.awaitOutput(`orders/billing.* order.refunded\n.*refunds are not enabled`, "status")
 
 	response, err := http.Post(guide[2], "", nil)

@@ -24,6 +24,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/formats"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
 )
 
 // intruder is an attacker who reaches the node ports. It knows the cluster's id, its name and every format, but has no
@@ -90,7 +91,7 @@ func request(method string, body []byte) []byte {
 // knownToAll starts three nodes with a payload that only a consumer may read. Its intruder has a viewer's knowledge.
 func knownToAll(t *testing.T) (*group, intruder) {
 	g, k := startGuarded(t, options{}, oneOfEach)
-	_, err := g.leader().clientAs(k.tokens["admin"]).PutChannel(context.Background(), "orders", channelSpec("orders", ""), client.PutOptions{})
+	_, err := g.leader().ClientAs(k.tokens["admin"]).PutChannel(context.Background(), "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err)
 	_, err = g.client().Send(context.Background(), "orders", []byte(`{"card":"4111-1111"}`), "application/json", client.SendOptions{})
 	require.NoError(t, err)
@@ -105,13 +106,13 @@ func unharmed(t *testing.T, g *group, before apitype.Cluster) {
 	t.Helper()
 	for _, p := range g.nodes {
 		select {
-		case <-p.current.Load().Done():
-			require.Fail(t, "a node ended", "%s: %s", p.id, tailOf(p.logTo, 1000))
+		case <-p.Process().Done():
+			require.Fail(t, "a node ended", "%s: %s", p.ID, testcluster.Tail(p.Log, 1000))
 		default:
 		}
 		now := clusterOf(t, p)
 		require.Equal(t, []any{before.Leader, before.Term}, []any{now.Leader, now.Term}, "the leader was lost")
-		_, err := p.client().Send(context.Background(), "orders", []byte(`{"after":1}`), "application/json", client.SendOptions{})
+		_, err := p.Client().Send(context.Background(), "orders", []byte(`{"after":1}`), "application/json", client.SendOptions{})
 		require.NoError(t, err)
 	}
 }
@@ -128,14 +129,14 @@ func TestAnUnauthenticatedCallerOnTheRaftPortReadsAndChangesNothing(t *testing.T
 		read = endian.LittleEndian.AppendUint64(read, n)
 	}
 	for _, version := range versions {
-		response := s.say(leader.raft, version, peerRequests, leader.id, request("cluster.log-read", read))
+		response := s.say(leader.Raft, version, peerRequests, leader.ID, request("cluster.log-read", read))
 		require.NotContains(t, string(response), "4111", "version %d", version)
 		require.Empty(t, response, "version %d", version)
-		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", append([]byte{4, 1, 6}, "orders\x01"...))) // deletes the channel
-		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", []byte{200, 1}))                           // an unknown command
+		s.say(leader.Raft, version, peerRequests, leader.ID, request("cluster.propose", append([]byte{4, 1, 6}, "orders\x01"...))) // deletes the channel
+		s.say(leader.Raft, version, peerRequests, leader.ID, request("cluster.propose", []byte{200, 1}))                           // an unknown command
 	}
 	unharmed(t, g, before)
-	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "the rejection is reported")
+	require.Contains(t, testcluster.Tail(leader.Log, 1<<20), `"reason":"key"`, "the rejection is reported")
 }
 
 // On the gossip port, a forged hello got a node rejected permanently. One message ended a process, and
@@ -153,9 +154,9 @@ func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 		victim := g.nodes[(i+1)%len(g.nodes)]
 		for _, version := range versions {
 			s.impersonate(p, victim, version)
-			s.say(p.gossip, version, gossips, "", labelled(empty))
+			s.say(p.Gossip, version, gossips, "", labelled(empty))
 		}
-		conn, err := net.Dial("udp", p.gossip)
+		conn, err := net.Dial("udp", p.Gossip)
 		require.NoError(t, err)
 		for range 20 {
 			_, err := conn.Write(bomb)
@@ -166,12 +167,12 @@ func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 	time.Sleep(6 * time.Second) // a round of hellos, in which a node would be told that it is another
 	unharmed(t, g, before)
 	for _, p := range g.nodes {
-		require.Less(t, residentKiB(t, p), 300<<10, "%s decompressed an unauthenticated message", p.id)
+		require.Less(t, residentKiB(t, p), 300<<10, "%s decompressed an unauthenticated message", p.ID)
 	}
 	again := g.nodes[0] // and each is known again when it starts
-	again.term(20 * time.Second)
-	again.start()
-	again.waitReady(30 * time.Second)
+	again.Terminate()
+	again.Start()
+	again.WaitReady()
 }
 
 // impersonate sends a hello in a victim's name that claims many restarts. It takes the details from a response.
@@ -185,7 +186,7 @@ func (s intruder) impersonate(p, victim *process, version byte) {
 	hello := func(self info) (told []info) {
 		s.from = self.ID // a node drops a hello whose header names another sender
 		body, _ := json.Marshal(map[string]any{"self": self, "cluster_name": s.name, "cluster_id": hex.EncodeToString(s.cluster), "boot": strings.Repeat("11", 16)})
-		response := s.say(p.gossip, version, saysHello, "", sized(body))
+		response := s.say(p.Gossip, version, saysHello, "", sized(body))
 		var h struct{ Peers []info }
 		if len(response) > 4 {
 			_ = json.Unmarshal(response[4:], &h)
@@ -193,8 +194,8 @@ func (s intruder) impersonate(p, victim *process, version byte) {
 		return h.Peers
 	}
 	for _, known := range hello(info{ID: "n9"}) {
-		if known.ID == victim.id {
-			hello(info{ID: victim.id, Directory: known.Directory, Incarnation: 1 << 40, Raft: "127.0.0.1:9"})
+		if known.ID == victim.ID {
+			hello(info{ID: victim.ID, Directory: known.Directory, Incarnation: 1 << 40, Raft: "127.0.0.1:9"})
 		}
 	}
 }
@@ -212,7 +213,7 @@ func inflating(size int) []byte {
 
 func residentKiB(t *testing.T, p *process) int {
 	t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid()))
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
 	require.NoError(t, err)
 	_, rest, _ := strings.Cut(string(b), "VmRSS:")
 	n, err := strconv.Atoi(strings.Fields(rest)[0])
@@ -241,13 +242,13 @@ func TestAnUnauthenticatedCallerKeepsNoRestartedNodeOut(t *testing.T) {
 		if p == restarted {
 			continue
 		}
-		wg.Go(func() { s.occupy(ctx, p.gossip, saysHello, "") })
-		wg.Go(func() { s.occupy(ctx, p.raft, peerRequests, p.id) })
+		wg.Go(func() { s.occupy(ctx, p.Gossip, saysHello, "") })
+		wg.Go(func() { s.occupy(ctx, p.Raft, peerRequests, p.ID) })
 	}
 	time.Sleep(5 * time.Second)
-	restarted.term(20 * time.Second)
-	restarted.start()
-	restarted.waitReady(20 * time.Second)
+	restarted.Terminate()
+	restarted.Start()
+	restarted.WaitReady()
 	require.NoError(t, ctx.Err(), "the node was ready while the attack on its connection slots still ran")
 }
 

@@ -21,6 +21,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // batchRecorder is a destination that remembers the batch id of every event id.
@@ -80,7 +81,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 	for first := 0; first < n; first += 1000 {
 		sendByID(t, c, "orders", batch("k", first, 1000))
 	}
-	eventually(t, 5*time.Minute, "the first attempts", func() error {
+	wait.Within(t, 5*time.Minute, "the first attempts", func() error {
 		if l, err := c.Ledger(t.Context(), "orders"); err != nil || l.Emitters[0].Pending > 0 {
 			return fmt.Errorf("%+v, %v", l, err)
 		}
@@ -92,7 +93,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 
 func TestReplayJobsFromTheCommandLine(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	dest := finishedEvents(g, 1000, http.StatusNotFound)
 	out, _ := g.run(0, "", "dlq", "replay", "--channel", "orders", "--emitter", "w", "--error", "4xx", "--since", "2h", "--wait")
 	require.Regexp(t, `1000 +1000 +0 +0 +0 +0`, out)
@@ -122,14 +123,14 @@ func TestReplayJobSurvivesTheDeathOfOwnerAndLeader(t *testing.T) {
 }
 
 func replayThroughKills(t *testing.T, kind string, n, status int) {
-	g := startGroup(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=4GiB", "PENSTOCK_DEAD_LETTER_MAX_FILES=10000", "PENSTOCK_DEAD_LETTER_MAX_OPEN=2000000"}})
+	g := startGroup(t, options{Env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=4GiB", "PENSTOCK_DEAD_LETTER_MAX_FILES=10000", "PENSTOCK_DEAD_LETTER_MAX_OPEN=2000000"}})
 	c, dest := g.client(), finishedEvents(g, n, status)
 	dest.locked(func() { dest.stallAt = n / 3 })
 	began := time.Now()
 	job, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: kind, FromIndex: 1, Selector: apitype.Selector{Channel: "orders", Emitter: "w"}})
 	require.NoError(t, err)
 	follow := func(arrived, delivered int) {
-		eventually(t, 3*time.Minute, "the job's progress", func() error {
+		wait.Within(t, 3*time.Minute, "the job's progress", func() error {
 			now, err := c.Job(t.Context(), job.ID)
 			if err != nil {
 				return err
@@ -153,16 +154,16 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 
 	follow(n/3, 1)
 	first := owner()
-	first.kill() // it stays down, so another node must take over
+	first.Kill() // it stays down, so another node must take over
 	dest.locked(func() { dest.stallAt = 2 * n / 3 })
 	follow(2*n/3, n/3)
 	both := slices.Compact([]*process{g.leader(), owner()})
 	for _, p := range both {
-		p.kill()
+		p.Kill()
 	}
 	dest.locked(func() { dest.stallAt = 0 })
 	for _, p := range append(both, first) {
-		p.start()
+		p.Start()
 	}
 	follow(n, n)
 
@@ -176,12 +177,12 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 		require.Zero(t, dest.changed, "duplicates with another batch id")
 	})
 	g.run(0, "", "job", "show", job.ID, "--wait")
-	require.EqualValues(t, n, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, n, waitDelivered(t, c, "orders").Emitters[0].Delivered)
 }
 
 // startWithRateLimit starts a node with the webhook emitter orders/w. While limited is set, every request gets a 429.
 func startWithRateLimit(t *testing.T) (g *group, limited *atomic.Bool) {
-	g, limited = startGroup(t, options{nodes: 1, single: true}), new(atomic.Bool)
+	g, limited = startGroup(t, options{Size: 1, Single: true}), new(atomic.Bool)
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if limited.Swap(false) {
 			w.Header().Set("Retry-After", "300")
@@ -221,7 +222,7 @@ func TestJobShowsWhyItWaits(t *testing.T) {
 	t.Parallel()
 	g, limited := startWithRateLimit(t)
 	sendByID(t, g.client(), "orders", batch("e", 0, 1))
-	waitDelivered(t, g.client(), "orders", time.Minute)
+	waitDelivered(t, g.client(), "orders")
 	limited.Store(true)
 	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "1h")
 	id := g.awaitOutput(`"id": *"(\w+)"`, "job", "list", "-o", "json")[1]
@@ -231,7 +232,7 @@ func TestJobShowsWhyItWaits(t *testing.T) {
 func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	rejecting := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(rejecting.Close)
 	emitter := webhookEmitter("w", rejecting.URL, `"dead_letter":{"max_retries":0}`)
@@ -255,7 +256,7 @@ func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
 
 // awaitOutput reruns a command until its output matches, and returns the submatches.
 func (g *group) awaitOutput(pattern string, args ...string) (match []string) {
-	eventually(g.t, time.Minute, pattern, func() error {
+	wait.For(g.t, pattern, func() error {
 		out, _ := g.run(0, "", args...)
 		if match = regexp.MustCompile(pattern).FindStringSubmatch(out); match == nil {
 			return errors.New(out)

@@ -13,6 +13,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // A fourth node joins with an empty disk while 1 GiB is pending (scaled without PENSTOCK_FULL=1).
@@ -21,7 +22,7 @@ import (
 func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 	systems.Only(t)
 	full := scale(t, 1024, 48)
-	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
+	g := startGroup(t, options{SegmentBytes: "8MiB", SnapshotBytes: "16MiB"})
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
@@ -34,14 +35,14 @@ func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 	bulk(t, g.addresses(), "probe", max(full/8, 48)*mib) // so that the log does not begin at the beginning, and a snapshot is needed
 	bulk(t, g.addresses(), "pending", full*mib)
 	leader := g.leader()
-	eventually(t, 30*time.Second, "older log gone", func() error {
-		s, err := leader.client().Cluster(ctx)
+	wait.For(t, "older log gone", func() error {
+		s, err := leader.Client().Cluster(ctx)
 		if err == nil && s.FirstIndex <= 1 {
 			err = fmt.Errorf("it begins at %d, floor %d", s.FirstIndex, s.Floor)
 		}
 		return err
 	})
-	before, err := leader.client().Cluster(ctx)
+	before, err := leader.Client().Cluster(ctx)
 	require.NoError(t, err)
 
 	// One event at a time, to the leader, before and while the node joins.
@@ -54,7 +55,7 @@ func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 			default:
 			}
 			began := time.Now()
-			resp, err := hc.Post("http://"+leader.http+"/v1/channels/probe/events", "application/json", bytes.NewReader([]byte(`{"n":1}`)))
+			resp, err := hc.Post("http://"+leader.HTTP+"/v1/channels/probe/events", "application/json", bytes.NewReader([]byte(`{"n":1}`)))
 			if err == nil {
 				resp.Body.Close()
 				if resp.StatusCode == http.StatusOK {
@@ -86,9 +87,9 @@ func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 	took := time.Since(began)
 	t.Logf("joined in %v; ingest p99 %v in calm (%d), %v while joining (%d)", took.Round(time.Second), p99(calm), len(calm), p99(joining), len(joining))
 	require.EqualValues(t, 1, installs(t, fourth))
-	after, err := leader.client().Cluster(ctx)
+	after, err := leader.Client().Cluster(ctx)
 	require.NoError(t, err)
-	require.Equal(t, leader.id, after.Leader, "no change of leader")
+	require.Equal(t, leader.ID, after.Leader, "no change of leader")
 	require.Equal(t, before.Term, after.Term)
 	want := tailAll(t, leader, "pending")
 	require.NotEmpty(t, want)

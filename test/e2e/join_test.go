@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/internal/testkit/wait"
 )
 
 // A fourth node joins while events are pending and the older log is gone. It leads and takes a snapshot, and a fifth
@@ -18,7 +19,7 @@ import (
 // from the floor on.
 func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16})
+	g := startGroup(t, options{SegmentBytes: "1MiB", TrailingEntries: 16})
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
@@ -27,9 +28,9 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	_, err := c.PutChannel(ctx, "flow", channelSpec("flow", `"retention":{"keep":"0s"}`, fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "flow", g.addresses(), 4, 50)
-	w.waitAcks(15_000, 60*time.Second)
+	w.waitAcks(15_000)
 	w.halt()
-	waitDelivered(t, c, "flow", 60*time.Second)
+	waitDelivered(t, c, "flow")
 	_, err = c.PutChannel(ctx, "stuck", channelSpec("stuck", `"retention":{"keep":"0s"}`,
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"30m","backoff":{"min":"1s","max":"5s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
@@ -45,8 +46,8 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 		_, err = c.Send(ctx, "flow", batch("between", int(time.Now().UnixNano()%1e9), 50), batchType, client.SendOptions{})
 		require.NoError(t, err)
 	}
-	eventually(t, 20*time.Second, "older log gone", func() error {
-		s, err := g.leader().client().Cluster(ctx)
+	wait.For(t, "older log gone", func() error {
+		s, err := g.leader().Client().Cluster(ctx)
 		if err != nil || s.FirstIndex > 1 {
 			return err
 		}
@@ -59,7 +60,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	requireHolds(t, g, fourth, want)
 	require.EqualValues(t, 1, installs(t, fourth))
 	// The fourth leads and snapshots.
-	eventually(t, 20*time.Second, "the fourth leads", func() error {
+	wait.For(t, "the fourth leads", func() error {
 		leader := g.leader()
 		if leader == fourth {
 			return nil
@@ -78,7 +79,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	require.EqualValues(t, 1, installs(t, fourth))
 
 	hook.respondWith(200)
-	waitDelivered(t, c, "stuck", 60*time.Second)
+	waitDelivered(t, c, "stuck")
 	waitApplied(t, g)
 }
 
@@ -92,10 +93,10 @@ func (g *group) join(id string) *process {
 func (g *group) joinWithin(id string, within time.Duration) *process {
 	g.t.Helper()
 	p := g.add(id)
-	p.start()
+	p.Start()
 	c := g.client() // shared, because a node limits the connections per address
 	for _, suffrage := range []string{"nonvoter", "voter"} {
-		eventually(g.t, within, id+" becomes "+suffrage, func() error {
+		wait.Within(g.t, within, id+" becomes "+suffrage, func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
 			err := c.SetMember(ctx, id, suffrage)
@@ -105,7 +106,7 @@ func (g *group) joinWithin(id string, within time.Duration) *process {
 			return err
 		})
 	}
-	p.waitReady(20 * time.Second)
+	p.WaitReady()
 	return p
 }
 
@@ -118,12 +119,12 @@ func (p *process) snapshot() {
 func requireHolds(t *testing.T, g *group, p *process, want []stored) {
 	t.Helper()
 	waitApplied(t, g)
-	require.Equal(t, want, tailAll(t, p, "stuck"), "every needed event is readable on %s", p.id)
+	require.Equal(t, want, tailAll(t, p, "stuck"), "every needed event is readable on %s", p.ID)
 }
 
 func installs(t *testing.T, p *process) int {
 	t.Helper()
-	s, err := p.client().Cluster(context.Background())
+	s, err := p.Client().Cluster(context.Background())
 	require.NoError(t, err)
 	return int(s.Installs)
 }
@@ -140,23 +141,23 @@ func TestDeletedStateIsRebuilt(t *testing.T) {
 		status, response := g.nodes[0].post(fmt.Sprintf("/v1/channels/base/events?source=s&partition=%d&offset=%d:%d", i%3, i*100, i), batchType, batch("off", i*5, 5))
 		require.Equal(t, 200, status, response)
 	}
-	waitDelivered(t, c, "base", 20*time.Second)
+	waitDelivered(t, c, "base")
 	waitApplied(t, g)
-	before, err := g.nodes[0].client().Offsets(ctx, "base")
+	before, err := g.nodes[0].Client().Offsets(ctx, "base")
 	require.NoError(t, err)
 	require.Len(t, before, 3)
 	victim := g.follower()
-	require.Equal(t, 0, victim.term(12*time.Second))
-	states, err := filepath.Glob(filepath.Join(victim.dir, "fsm*"))
+	require.Equal(t, 0, victim.Terminate())
+	states, err := filepath.Glob(filepath.Join(victim.DataDir, "fsm*"))
 	require.NoError(t, err)
 	require.NotEmpty(t, states)
 	for _, s := range states {
 		require.NoError(t, os.RemoveAll(s))
 	}
-	victim.start()
-	victim.waitReady(20 * time.Second)
+	victim.Start()
+	victim.WaitReady()
 	waitApplied(t, g)
-	after, err := victim.client().Offsets(ctx, "base")
+	after, err := victim.Client().Offsets(ctx, "base")
 	require.NoError(t, err)
 	require.Equal(t, before, after)
 }

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/event"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // The data is random, so it does not compress. The segments are the smallest allowed, and a follower takes the requests.
@@ -21,7 +21,7 @@ func TestWhatTheHighestLimitsAllowIsAcceptedAndDelivered(t *testing.T) {
 	systems.Only(t)
 	limit := fmt.Sprintf("%dMiB", event.MaxBodyBytes>>20)
 	events := event.MostEventsIn(event.MaxBodyBytes)
-	g := startGroup(t, options{segmentBytes: "1MiB", env: []string{
+	g := startGroup(t, options{SegmentBytes: "1MiB", Env: []string{
 		"PENSTOCK_LIMITS_BODY_BYTES=" + limit, "PENSTOCK_LIMITS_EVENT_BYTES=" + limit, fmt.Sprint("PENSTOCK_LIMITS_EVENTS=", events),
 	}})
 	c, hook, p := g.client(), startReceiver(t), g.follower()
@@ -34,7 +34,7 @@ func TestWhatTheHighestLimitsAllowIsAcceptedAndDelivered(t *testing.T) {
 
 	put("large", "", webhookEmitter("hook", hook.url(), ""))
 	sendBinary := func(data []byte) (int, string) {
-		req, err := http.NewRequest(http.MethodPost, "http://"+p.http+"/v1/channels/large/events", bytes.NewReader(data))
+		req, err := http.NewRequest(http.MethodPost, "http://"+p.HTTP+"/v1/channels/large/events", bytes.NewReader(data))
 		require.NoError(t, err)
 		req.Header = http.Header{
 			"Content-Type": {"application/octet-stream"}, "Ce-Specversion": {"1.0"}, "Ce-Id": {"1"}, "Ce-Source": {"/test"}, "Ce-Type": {"large"},
@@ -46,7 +46,7 @@ func TestWhatTheHighestLimitsAllowIsAcceptedAndDelivered(t *testing.T) {
 	status, response = sendBinary(append(random, 0))
 	require.Equal(t, http.StatusRequestEntityTooLarge, status, response)
 	encoded := []byte(base64.StdEncoding.EncodeToString(random))
-	eventually(t, 30*time.Second, "the webhook has the event", func() error {
+	wait.For(t, "the webhook has the event", func() error {
 		for _, got := range hook.all() {
 			if bytes.Contains(got.body, random) || bytes.Contains(got.body, encoded) {
 				return nil
@@ -64,7 +64,7 @@ func TestWhatTheHighestLimitsAllowIsAcceptedAndDelivered(t *testing.T) {
 		lines = fmt.Appendf(lines, `{"k":"%s","d":"%s"}`+"\n", text[:16], text[16:])
 	}
 	for _, channel := range []string{"lines", "with-ids"} {
-		eventually(t, time.Minute, "a known outcome", func() error {
+		wait.For(t, "a known outcome", func() error {
 			if status, response = p.post("/v1/channels/"+channel+"/events", "application/x-ndjson", lines); status >= 500 {
 				return fmt.Errorf("%d %s", status, response)
 			}

@@ -19,6 +19,7 @@ import (
 	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // timedData is the data of an event with a time of its own.
@@ -48,7 +49,7 @@ func startReminders(t *testing.T, opts options) *reminders {
 	go server.Serve(listener)
 	t.Cleanup(func() { _ = server.Close() })
 	hook := fmt.Sprintf(`{"name":"w","kind":"webhook","deliver_at":"data.at","webhook":{"url":"http://%s/","mode":"plain"}}`, listener.Addr())
-	eventually(t, time.Minute, "the channel", func() error {
+	wait.For(t, "the channel", func() error {
 		_, err := r.c.PutChannel(t.Context(), "later", channelSpec("later", "", hook), client.PutOptions{})
 		return err
 	})
@@ -90,7 +91,7 @@ func (r *reminders) arrived() int {
 }
 
 func (r *reminders) await(n int, within time.Duration) {
-	eventually(r.t, within, "the events", func() error {
+	wait.Within(r.t, within, "the events", func() error {
 		if have := r.arrived(); have < n {
 			return fmt.Errorf("%d of %d have arrived", have, n)
 		}
@@ -99,7 +100,7 @@ func (r *reminders) await(n int, within time.Duration) {
 }
 
 func (r *reminders) awaitDelayed(n int) {
-	eventually(r.t, 10*time.Minute, "the owner has read the events", func() error {
+	wait.Within(r.t, 10*time.Minute, "the owner has read the events", func() error {
 		e, err := r.c.Emitter(r.t.Context(), "later", "w")
 		if err == nil && e.Delayed != uint64(n) {
 			err = fmt.Errorf("%d of %d are delayed", e.Delayed, n)
@@ -109,7 +110,7 @@ func (r *reminders) awaitDelayed(n int) {
 }
 
 func (r *reminders) owner() (owner *process) {
-	eventually(r.t, time.Minute, "an owner", func() error {
+	wait.For(r.t, "an owner", func() error {
 		l, err := r.c.Ledger(r.t.Context(), "later")
 		if err != nil || l.Emitters[0].Owner == "" {
 			return fmt.Errorf("there is none: %v", err)
@@ -121,9 +122,9 @@ func (r *reminders) owner() (owner *process) {
 }
 
 func (r *reminders) crash(p *process) {
-	p.kill()
-	p.start()
-	p.waitReady(2 * time.Minute)
+	p.Kill()
+	p.Start()
+	p.WaitReady()
 }
 
 // report returns the lateness that 99 % of the events stay within, and requires that no attempt was early by more than allowed.
@@ -150,7 +151,7 @@ func TestNoDelayedEventIsEarlyOrLostWhileTheLeaderAndTheOwnerAreKilled(t *testin
 	if systems.Full() {
 		events, span, allowed = 10_000, 40*time.Second, 0
 	}
-	r := startReminders(t, options{nodes: 3})
+	r := startReminders(t, options{Size: 3})
 	from := time.Now().Add(span / 4)
 	r.send(events, from, span)
 	r.await(events/5, 2*time.Minute)
@@ -165,7 +166,7 @@ func TestDelayedEventsAreLessThanASecondLate(t *testing.T) {
 	if !systems.Full() {
 		systems.RunsWith(t, "soak")
 	}
-	r := startReminders(t, options{nodes: 3})
+	r := startReminders(t, options{Size: 3})
 	r.send(10_000, time.Now().Add(10*time.Second), 30*time.Second)
 	r.await(10_000, 2*time.Minute)
 	require.Less(t, r.report(0), time.Second)
@@ -177,7 +178,7 @@ func TestAMillionDelayedEventsOutliveAKillAndFallDueWithinAMinute(t *testing.T) 
 		systems.RunsWith(t, "soak")
 	}
 	const million, backlog, lead = 1_000_000, 100_000, 4 * time.Minute
-	r := startReminders(t, options{nodes: 1, single: true})
+	r := startReminders(t, options{Size: 1, Single: true})
 	node := r.nodes[0]
 	require.NoError(t, r.c.PauseEmitter(t.Context(), "later", "w", true, ""))
 	r.send(backlog, time.Now(), 0)
@@ -211,13 +212,13 @@ func (r *reminders) measure(what string, n int) {
 }
 
 func memoryOf(p *process) string {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid()))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
 	require.NoError(p.g.t, err)
 	return string(bytes.Join(bytes.Fields(regexp.MustCompile(`RssAnon:.*`).Find(status)), []byte(" ")))
 }
 
 func cpuOf(p *process) time.Duration {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.pid()))
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid()))
 	require.NoError(p.g.t, err)
 	var user, system time.Duration
 	_, err = fmt.Sscan(string(bytes.Join(bytes.Fields(stat)[13:15], []byte(" "))), &user, &system)

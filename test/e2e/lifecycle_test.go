@@ -15,6 +15,8 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // The test forces leader changes by transfer, pause and kill. It retries every non-2xx with the same ids. Each id is
@@ -28,25 +30,25 @@ func TestRetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "keyed", g.addresses(), 6, 3)
 	for i := range scale(t, 50, 6) {
-		w.waitAcks(60, 15*time.Second)
+		w.waitAcks(60)
 		leader := g.leader()
 		switch i % 3 {
 		case 0:
 			status, response := leader.post("/v1/cluster/transfer", "application/json", []byte(`{}`))
 			require.Equal(t, 200, status, response)
 		case 1:
-			leader.signal(syscall.SIGSTOP)
+			leader.Signal(syscall.SIGSTOP)
 			time.Sleep(time.Duration(scale(t, 5000, 2000)) * time.Millisecond)
-			leader.signal(syscall.SIGCONT)
+			leader.Signal(syscall.SIGCONT)
 		case 2:
-			leader.kill()
-			leader.start()
-			leader.waitReady(20 * time.Second)
+			leader.Kill()
+			leader.Start()
+			leader.WaitReady()
 		}
 	}
-	w.waitAcks(60, 15*time.Second)
+	w.waitAcks(60)
 	acked := w.halt()
-	waitDelivered(t, c, "keyed", 40*time.Second)
+	waitDelivered(t, c, "keyed")
 	stored := checkStored(t, g, "keyed", acked)
 	for _, s := range stored {
 		require.True(t, w.mu.sent[s.id], "%s was never sent", s.id)
@@ -66,28 +68,28 @@ func TestAnyTwoElectTheNewestLog(t *testing.T) {
 	orders := [][]int{{0, 1, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}, {1, 0, 2}, {0, 2, 1}}
 	w := startWriters(t, "power", g.addresses(), 3, 3)
 	for round := range scale(t, 20, 6) {
-		w.waitAcks(30, 20*time.Second)
+		w.waitAcks(30)
 		before, err := c.Cluster(context.Background())
 		require.NoError(t, err)
 		for i, p := range g.nodes {
 			if i == 1 {
 				time.Sleep(200 * time.Millisecond)
 			}
-			p.kill()
+			p.Kill()
 		}
 		order := orders[round%len(orders)]
 		acks := w.count()
 		for _, i := range order[:2] {
-			g.nodes[i].start()
+			g.nodes[i].Start()
 		}
-		eventually(t, 15*time.Second, "acks by two of three", func() error {
+		wait.For(t, "acks by two of three", func() error {
 			if n := w.count() - acks; n < 30 {
 				return fmt.Errorf("%d acks", n)
 			}
 			return nil
 		})
-		g.nodes[order[2]].start()
-		g.nodes[order[2]].waitReady(20 * time.Second)
+		g.nodes[order[2]].Start()
+		g.nodes[order[2]].WaitReady()
 		after, err := c.Cluster(context.Background())
 		require.NoError(t, err)
 		require.LessOrEqual(t, after.Term, before.Term+5, "terms do not climb")
@@ -100,7 +102,7 @@ func TestAnyTwoElectTheNewestLog(t *testing.T) {
 func TestShutdownEndsInTime(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{drain: "8s"})
+	g := startGroup(t, options{Drain: "8s"})
 	c := g.client()
 	hang := make(chan struct{})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -111,7 +113,7 @@ func TestShutdownEndsInTime(t *testing.T) {
 	_, err = c.PutChannel(context.Background(), "stop", channelSpec("stop", "", webhookEmitter("hang", "http://"+l.Addr().String(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "stop", g.addresses(), 2, 2)
-	w.waitAcks(50, 10*time.Second)
+	w.waitAcks(50)
 
 	once := stopUnderLoad(t, g, c, false)
 	hurried := stopUnderLoad(t, g, c, true)
@@ -120,19 +122,19 @@ func TestShutdownEndsInTime(t *testing.T) {
 
 	// SIGTERM during start-up: a clean stop as well.
 	p := g.follower()
-	p.kill()
-	before, err := os.Stat(p.logTo)
+	p.Kill()
+	before, err := os.Stat(p.Log)
 	require.NoError(t, err)
-	p.start()
-	eventually(t, 5*time.Second, "the start has begun", func() error {
-		if now, err := os.Stat(p.logTo); err != nil || now.Size() == before.Size() {
+	p.Start()
+	wait.For(t, "the start has begun", func() error {
+		if now, err := os.Stat(p.Log); err != nil || now.Size() == before.Size() {
 			return fmt.Errorf("no line yet (%v)", err)
 		}
 		return nil
 	})
-	require.Equal(t, 0, p.term(10*time.Second), tailOf(p.logTo, 3000))
-	p.start()
-	p.waitReady(20 * time.Second)
+	require.Equal(t, 0, p.Terminate(), testcluster.Tail(p.Log, 3000))
+	p.Start()
+	p.WaitReady()
 	checkStored(t, g, "stop", w.halt())
 }
 
@@ -144,23 +146,23 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 	ledger, err := c.Ledger(context.Background(), "stop")
 	require.NoError(t, err)
 	owner := g.byID(ledger.Emitters[0].Owner)
-	owner.waitReady(10 * time.Second)
+	owner.WaitReady()
 	for range 20 {
-		conn, err := net.Dial("tcp", owner.http)
+		conn, err := net.Dial("tcp", owner.HTTP)
 		require.NoError(t, err)
 		defer conn.Close()
 		fmt.Fprintf(conn, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
 	}
-	upload, err := net.Dial("tcp", owner.http)
+	upload, err := net.Dial("tcp", owner.HTTP)
 	require.NoError(t, err)
 	defer upload.Close()
 	fmt.Fprintf(upload, "POST /v1/channels/stop/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100000\r\n\r\n{\"slow\":")
 	time.Sleep(200 * time.Millisecond)
 
 	start := time.Now()
-	owner.signal(syscall.SIGTERM)
-	eventually(t, 2*time.Second, "unready before the end", func() error {
-		resp, err := http.Get("http://" + owner.http + "/readyz")
+	owner.Signal(syscall.SIGTERM)
+	wait.For(t, "unready before the end", func() error {
+		resp, err := http.Get("http://" + owner.HTTP + "/readyz")
 		if err != nil {
 			return err
 		}
@@ -171,21 +173,21 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 		return nil
 	})
 	select {
-	case <-owner.current.Load().Done():
+	case <-owner.Process().Done():
 		require.Fail(t, "the process had ended when it was last seen unready")
 	default:
 	}
 	if hurry {
-		owner.signal(syscall.SIGTERM)
+		owner.Signal(syscall.SIGTERM)
 	}
-	require.Equal(t, 0, owner.exit(10*time.Second), "drain deadline plus 2 s: %s", tailOf(owner.logTo, 3000))
+	require.Equal(t, 0, owner.WaitExit(), "drain deadline plus 2 s: %s", testcluster.Tail(owner.Log, 3000))
 	took := time.Since(start)
 	response := make([]byte, 4096)
 	upload.SetReadDeadline(time.Now().Add(time.Second))
 	n, _ := upload.Read(response)
 	require.Contains(t, string(response[:n]), " 503 ", "the upload got a definite response")
-	owner.start()
-	owner.waitReady(20 * time.Second)
+	owner.Start()
+	owner.WaitReady()
 	return took
 }
 
@@ -195,7 +197,7 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, options{})
 	p := g.nodes[0]
-	good, err := os.ReadFile(p.config)
+	good, err := os.ReadFile(p.Config)
 	require.NoError(t, err)
 	replace := func(old, new string) string {
 		require.Contains(t, string(good), old)
@@ -225,28 +227,28 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 		"lease over heartbeat":   {timers("1s", "1s", "30s"), []string{"cluster.lease", `"30s"`, "500ms to 1s"}},
 		"election too short":     {timers("2s", "1s", "2s"), []string{"cluster.election", `"1s"`, "at least cluster.heartbeat (2s)"}},
 		"unknown key":            {replace("drain: 10s", "drian: 10s"), []string{"drian", `"10s"`, "drain"}},
-		"port in use":            {strings.Replace(string(good), p.http, taken.Addr().String(), 1), []string{"node.http", taken.Addr().String(), "in use"}},
+		"port in use":            {strings.Replace(string(good), p.HTTP, taken.Addr().String(), 1), []string{"node.http", taken.Addr().String(), "in use"}},
 		"unknown storage":        {replace("storage: clustered", "storage: tape"), []string{"wal.storage", `"tape"`, "want clustered, disk or s3"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			require.NoError(t, os.WriteFile(p.config, []byte(v.config), 0o600))
-			require.NoError(t, os.WriteFile(p.logTo, nil, 0o600))
-			p.start()
-			require.NotZero(t, p.exit(3*time.Second))
-			_, said, found := strings.Cut("\n"+tailOf(p.logTo, 4000), "\npenstock: ")
-			require.True(t, found, tailOf(p.logTo, 4000))
+			require.NoError(t, os.WriteFile(p.Config, []byte(v.config), 0o600))
+			require.NoError(t, os.WriteFile(p.Log, nil, 0o600))
+			p.Start()
+			require.NotZero(t, p.WaitExit())
+			_, said, found := strings.Cut("\n"+testcluster.Tail(p.Log, 4000), "\npenstock: ")
+			require.True(t, found, testcluster.Tail(p.Log, 4000))
 			require.Equal(t, 1, strings.Count(said, "\n"), "one line: %s", said)
 			for _, part := range v.says {
 				require.Contains(t, said, part)
 			}
 		})
 	}
-	require.NoError(t, os.WriteFile(p.config, good, 0o600))
+	require.NoError(t, os.WriteFile(p.Config, good, 0o600))
 	for _, n := range g.nodes {
-		n.start()
+		n.Start()
 	}
 	for _, n := range g.nodes {
-		n.waitReady(20 * time.Second)
+		n.WaitReady()
 	}
 }
 
@@ -254,19 +256,19 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 // exits with code 12.
 func TestLeftOverLockDoesNotBlock(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	p := g.nodes[0]
-	second := command("server", "--config", p.config)
+	second := command("server", "--config", p.Config)
 	out, _ := second.CombinedOutput()
 	require.Equal(t, 12, second.ProcessState.ExitCode(), "%s", out)
-	require.NoError(t, p.client().Ready(context.Background()), "the first process is undisturbed")
-	p.kill()
+	require.NoError(t, p.Client().Ready(context.Background()), "the first process is undisturbed")
+	p.Kill()
 	// This very process takes over the pid that a lock file might name.
 	for _, f := range []string{"lock", "LOCK", "penstock.lock"} {
-		if _, err := os.Stat(p.dir + "/" + f); err == nil {
-			require.NoError(t, os.WriteFile(p.dir+"/"+f, fmt.Appendf(nil, "%d\n", os.Getpid()), 0o600))
+		if _, err := os.Stat(p.DataDir + "/" + f); err == nil {
+			require.NoError(t, os.WriteFile(p.DataDir+"/"+f, fmt.Appendf(nil, "%d\n", os.Getpid()), 0o600))
 		}
 	}
-	p.start()
-	p.waitReady(10 * time.Second)
+	p.Start()
+	p.WaitReady()
 }

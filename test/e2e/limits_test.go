@@ -20,6 +20,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // A body over the limit gets 413 at once, and one just under it is stored whole. Memory stays bounded, no election
@@ -31,7 +32,7 @@ func TestHugeBodiesAreRejectedEarly(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "big", channelSpec("big", ""), client.PutOptions{})
 	require.NoError(t, err)
 	leader, follower := g.leader(), g.follower()
-	before, err := leader.client().Cluster(context.Background())
+	before, err := leader.Client().Cluster(context.Background())
 	require.NoError(t, err)
 
 	light := startLight(t, g, "big")
@@ -39,16 +40,16 @@ func TestHugeBodiesAreRejectedEarly(t *testing.T) {
 	baseline, alone := light.p99(), light.acks()
 	rssBefore := map[string]int64{}
 	for _, p := range []*process{leader, follower} {
-		rssBefore[p.id] = p.rss()
+		rssBefore[p.ID] = p.rss()
 	}
 	peak := map[string]int64{}
 	sizes := int64(scale(t, 300<<20, 60<<20))
 	for _, p := range []*process{leader, follower} {
 		for _, form := range []string{"one event", "many events", "chunked"} {
 			crossed, status := postHuge(t, p, form, sizes)
-			require.Equal(t, 413, status, "%s to %s", form, p.id)
+			require.Equal(t, 413, status, "%s to %s", form, p.ID)
 			require.Less(t, crossed, 2*time.Second, "%s: 413 within 2 s", form)
-			peak[p.id] = max(peak[p.id], p.rss()-rssBefore[p.id])
+			peak[p.ID] = max(peak[p.ID], p.rss()-rssBefore[p.ID])
 		}
 	}
 	for id, rise := range peak {
@@ -68,7 +69,7 @@ func TestHugeBodiesAreRejectedEarly(t *testing.T) {
 	require.Greater(t, light.acks()-alone, light.rejected, "the light producer keeps working during the huge uploads")
 	waitApplied(t, g)
 	require.GreaterOrEqual(t, len(tailAll(t, follower, "big")), seen+n)
-	after, err := leader.client().Cluster(context.Background())
+	after, err := leader.Client().Cluster(context.Background())
 	require.NoError(t, err)
 	require.Equal(t, before.Term, after.Term, "no election")
 	t.Logf("light producer: p99 %s alone, %s beside the huge bodies", baseline, light.p99())
@@ -79,7 +80,7 @@ func TestHugeBodiesAreRejectedEarly(t *testing.T) {
 func postHuge(t *testing.T, p *process, form string, size int64) (time.Duration, int) {
 	t.Helper()
 	const limit = 4 << 20
-	conn, err := net.Dial("tcp", p.http)
+	conn, err := net.Dial("tcp", p.HTTP)
 	require.NoError(t, err)
 	defer conn.Close()
 	contentType, chunked := "application/json", form == "chunked"
@@ -137,7 +138,7 @@ func postHuge(t *testing.T, p *process, form string, size int64) (time.Duration,
 
 // rss is the resident memory of the process in bytes.
 func (p *process) rss() int64 {
-	pid := p.pid()
+	pid := p.Pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(p.g.t, err)
 	m := regexp.MustCompile(`VmRSS:\s+(\d+) kB`).FindSubmatch(b)
@@ -212,14 +213,14 @@ func (l *light) p99() time.Duration {
 func TestSeriesAreBoundedByConfiguration(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c := g.client()
 	p := g.nodes[0]
 	_, err := c.PutChannel(context.Background(), "wide", channelSpec("wide", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	_, err = c.Send(context.Background(), "wide", batch("warm", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
-	waitDelivered(t, c, "wide", 10*time.Second)
+	waitDelivered(t, c, "wide")
 	before, rss := series(p), p.rss()
 	n := scale(t, 50_000, 20_000)
 	for first := 0; first < n; first += 1000 {
@@ -248,7 +249,7 @@ func TestSeriesAreBoundedByConfiguration(t *testing.T) {
 
 	_, err = c.PutChannel(context.Background(), "wide", channelSpec("wide", ""), client.PutOptions{Discard: true})
 	require.NoError(t, err)
-	eventually(t, 10*time.Second, "series of the removed emitter gone", func() error {
+	wait.For(t, "series of the removed emitter gone", func() error {
 		_, text := p.do("GET", "/metrics", "", nil)
 		if strings.Contains(text, `emitter="files"`) {
 			return fmt.Errorf("still there")

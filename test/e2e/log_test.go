@@ -18,6 +18,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // A node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes snapshots under load.
@@ -27,36 +28,36 @@ import (
 func TestNodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	systems.Only(t)
 	rounds := scale(t, 200, 8)
-	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"})
+	g := startGroup(t, options{SegmentBytes: "1MiB", SnapshotBytes: "1MiB"})
 	c := g.client()
 	ctx := context.Background()
 	_, err := c.PutChannel(ctx, "cut", channelSpec("cut", `"retention":{"keep":"2s"}`, fileEmitter("files", "out", `"batch":{"events":200,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "cut", g.addresses(), 4, 100)
-	w.waitAcks(5000, 60*time.Second)
+	w.waitAcks(5000)
 	var starts []time.Duration
 	for i := range rounds {
 		p := g.nodes[rand.IntN(len(g.nodes))]
 		time.Sleep(time.Duration(rand.IntN(700)) * time.Millisecond) // the kill comes at a random moment
-		p.kill()
+		p.Kill()
 		began := time.Now()
-		p.start()
-		p.waitReady(30 * time.Second)
+		p.Start()
+		p.WaitReady()
 		starts = append(starts, time.Since(began))
 		if i%20 == 19 {
-			w.waitAcks(1000, 60*time.Second)
+			w.waitAcks(1000)
 		}
 	}
 	acked := w.halt()
 	t.Logf("%d acknowledged events; starts %v at most", len(acked), slices.Max(starts).Round(time.Millisecond))
-	waitDelivered(t, c, "cut", 60*time.Second)
+	waitDelivered(t, c, "cut")
 	waitApplied(t, g)
 	ids := deliveredFiles(t, g, "out")
 	for id := range acked {
 		require.Positive(t, ids[id], "%s was acknowledged and not delivered", id)
 	}
-	eventually(t, 30*time.Second, "delivered entries are trimmed, at the latest by the snapshot of a quiet log", func() error {
-		s, err := g.leader().client().Cluster(ctx)
+	wait.For(t, "delivered entries are trimmed, at the latest by the snapshot of a quiet log", func() error {
+		s, err := g.leader().Client().Cluster(ctx)
 		if err == nil && s.FirstIndex <= 1 {
 			err = fmt.Errorf("the leader's log begins at %d", s.FirstIndex)
 		}
@@ -64,16 +65,16 @@ func TestNodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	})
 
 	victim := g.follower()
-	require.Equal(t, 0, victim.term(20*time.Second))
-	segments, err := filepath.Glob(filepath.Join(victim.dir, "wal", "wal-*"))
+	require.Equal(t, 0, victim.Terminate())
+	segments, err := filepath.Glob(filepath.Join(victim.DataDir, "wal", "wal-*"))
 	require.NoError(t, err)
 	require.NotEmpty(t, segments)
 	slices.Sort(segments)
 	if len(segments) > 1 {
 		require.NoError(t, os.Remove(segments[0]))
 	}
-	victim.start()
-	victim.waitReady(60 * time.Second)
+	victim.Start()
+	victim.WaitReady()
 	waitApplied(t, g)
 }
 
@@ -83,31 +84,31 @@ func TestNodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 	systems.Only(t)
 	away := scale(t, 60_000, 3000)
-	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", trailing: 16})
+	g := startGroup(t, options{SegmentBytes: "1MiB", SnapshotBytes: "1MiB", TrailingEntries: 16})
 	c := g.client()
 	ctx := context.Background()
 	_, err := c.PutChannel(ctx, "away", channelSpec("away", `"retention":{"keep":"0s"}`, fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "away", g.addresses(), 4, 100)
-	w.waitAcks(2000, 60*time.Second)
+	w.waitAcks(2000)
 	victim := g.follower()
-	last, err := victim.client().Cluster(ctx)
+	last, err := victim.Client().Cluster(ctx)
 	require.NoError(t, err)
-	victim.kill()
-	w.waitAcks(away, 300*time.Second)
-	eventually(t, 60*time.Second, "the log no longer reaches back to the follower", func() error {
-		s, err := g.leader().client().Cluster(ctx)
+	victim.Kill()
+	w.waitAcks(away)
+	wait.For(t, "the log no longer reaches back to the follower", func() error {
+		s, err := g.leader().Client().Cluster(ctx)
 		if err == nil && s.FirstIndex <= last.AppliedIndex {
 			err = fmt.Errorf("it begins at %d, the follower ended at %d", s.FirstIndex, last.AppliedIndex)
 		}
 		return err
 	})
 	began := time.Now()
-	victim.start()
-	victim.waitReady(60 * time.Second)
-	w.waitAcks(1000, 60*time.Second) // the load goes on
+	victim.Start()
+	victim.WaitReady()
+	w.waitAcks(1000) // the load goes on
 	acked := w.halt()
-	waitDelivered(t, c, "away", 60*time.Second)
+	waitDelivered(t, c, "away")
 	waitApplied(t, g)
 	t.Logf("back after %v with %d installations; %d events", time.Since(began).Round(time.Millisecond), installs(t, victim), len(acked))
 	require.LessOrEqual(t, installs(t, victim), 2)
@@ -123,7 +124,7 @@ func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 2048, 64) * mib
-	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
+	g := startGroup(t, options{SegmentBytes: "8MiB", SnapshotBytes: "16MiB"})
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
@@ -134,14 +135,14 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	bulk(t, g.addresses(), "backlog", total)
 	waitApplied(t, g)
 	for _, p := range g.nodes {
-		p.kill()
+		p.Kill()
 	}
 	began := time.Now()
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(60 * time.Second)
+		p.WaitReady()
 	}
 	ready := time.Since(began)
 	hook.respondWith(200)
@@ -161,7 +162,7 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 		}
 		return nil
 	}
-	eventually(t, 300*time.Second, "the backlog drains", drained)
+	wait.Within(t, 300*time.Second, "the backlog drains", drained)
 	t.Logf("all ready in %v; at most %d MiB of a node's memory were not of files", ready.Round(time.Millisecond), most>>20)
 	require.Less(t, most, int64(512*mib))
 }
@@ -173,7 +174,7 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	systems.Only(t)
 	burst := time.Duration(scale(t, 600, 5)) * time.Second
 	window := burst / 5
-	g := startGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "16MiB"})
+	g := startGroup(t, options{SegmentBytes: "4MiB", SnapshotBytes: "16MiB"})
 	ctx := context.Background()
 	_, err := g.client().PutChannel(ctx, "burst", channelSpec("burst", fmt.Sprintf(`"dedup":{"window":%q},"retention":{"keep":"0s"}`, window),
 		fileEmitter("files", "out", `"batch":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
@@ -192,7 +193,7 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 		}
 		for _, p := range g.nodes {
 			for _, name := range []string{"fsm.db", "stable.db"} {
-				info, err := os.Stat(filepath.Join(p.dir, name))
+				info, err := os.Stat(filepath.Join(p.DataDir, name))
 				require.NoError(t, err)
 				all = append(all, info.Size())
 			}
@@ -202,7 +203,7 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	first := bursts()
 	began := time.Now()
 	var again time.Duration
-	eventually(t, 10*time.Minute, "p99 is within 1.5 times its old value", func() error {
+	wait.Within(t, 10*time.Minute, "p99 is within 1.5 times its old value", func() error {
 		if again = p99Of(load.run(normal, burst/2)); again > calm*3/2 {
 			return fmt.Errorf("%v, and %v before the burst", again, calm)
 		}
@@ -215,7 +216,7 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	for i := range first {
 		require.LessOrEqual(t, second[i], first[i]*3/2+4*mib, "free pages are used again")
 	}
-	waitDelivered(t, g.client(), "burst", 120*time.Second)
+	waitDelivered(t, g.client(), "burst")
 }
 
 // steadyLoad sends requests of 20 events at a fixed rate, without waiting for earlier responses.
@@ -243,7 +244,7 @@ func (l *steadyLoad) run(rate int, d time.Duration) (times []time.Duration) {
 		time.Sleep(time.Until(due))
 		wg.Go(func() {
 			for {
-				resp, err := hc.Post("http://"+l.to.http+"/v1/channels/"+l.channel+"/events", batchType, bytes.NewReader(body))
+				resp, err := hc.Post("http://"+l.to.HTTP+"/v1/channels/"+l.channel+"/events", batchType, bytes.NewReader(body))
 				if err != nil {
 					failed[i] = err.Error()
 					return

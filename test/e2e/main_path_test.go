@@ -84,7 +84,7 @@ func TestDevIsReadyWithin5s(t *testing.T) {
 func TestPayloadsSentToAFollowerAreDeliveredByteForByte(t *testing.T) {
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
-	g := startGroup(t, options{more: "emitters: {secret_dirs: [" + filepath.Dir(secret) + "]}\n"})
+	g := startGroup(t, options{Settings: "emitters: {secret_dirs: [" + filepath.Dir(secret) + "]}\n"})
 	hook := startReceiver(t)
 	files := payloads(t)
 	require.NoError(t, os.WriteFile(secret, []byte(webhookSecret+"\n"), 0o600))
@@ -96,8 +96,8 @@ func TestPayloadsSentToAFollowerAreDeliveredByteForByte(t *testing.T) {
 	require.NoError(t, err)
 
 	follower := g.follower()
-	runPenstock(t, 0, "", append([]string{"--addr", follower.http, "send", "hooks"}, files...)...)
-	l := waitDelivered(t, c, "hooks", 30*time.Second)
+	runPenstock(t, 0, "", append([]string{"--addr", follower.HTTP, "send", "hooks"}, files...)...)
+	l := waitDelivered(t, c, "hooks")
 	require.EqualValues(t, len(files), l.Accepted)
 	for _, e := range l.Emitters {
 		require.EqualValues(t, len(files), e.Delivered, e.Emitter)
@@ -128,7 +128,7 @@ func TestJSONCorpus(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	dir := corpus(t, "json-test-suite")
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	_, err := g.client().PutChannel(context.Background(), "json", channelSpec("json", ""), client.PutOptions{})
 	require.NoError(t, err)
 	files, err := filepath.Glob(filepath.Join(dir, "*.json"))
@@ -138,7 +138,7 @@ func TestJSONCorpus(t *testing.T) {
 	for _, f := range files {
 		b, err := os.ReadFile(f)
 		require.NoError(t, err)
-		resp, err := hc.Post("http://"+g.nodes[0].http+"/v1/channels/json/events", "application/json", strings.NewReader(string(b)))
+		resp, err := hc.Post("http://"+g.nodes[0].HTTP+"/v1/channels/json/events", "application/json", strings.NewReader(string(b)))
 		require.NoError(t, err, "%s", f)
 		var p struct {
 			Type         string
@@ -168,7 +168,7 @@ func TestTailFollowPrintsNewEvents(t *testing.T) {
 	g := startGroup(t, options{})
 	_, err := g.client().PutChannel(context.Background(), "live", channelSpec("live", ""), client.PutOptions{})
 	require.NoError(t, err)
-	cmd := exec.Command(binary, "--addr", g.follower().http, "--output", "json", "tail", "live", "-f")
+	cmd := exec.Command(binary, "--addr", g.follower().HTTP, "--output", "json", "tail", "live", "-f")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)

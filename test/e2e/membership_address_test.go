@@ -18,6 +18,8 @@ import (
 	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // All nodes move at once, and two of them swap addresses. They find each other through the seeds, and each announces
@@ -30,27 +32,27 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "moved", channelSpec("moved", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	sendByID(t, c, "moved", batch("before", 0, 50))
-	waitDelivered(t, c, "moved", 30*time.Second)
+	waitDelivered(t, c, "moved")
 	for _, p := range g.nodes {
-		p.kill()
+		p.Kill()
 	}
 	n1, n2, n3 := g.nodes[0], g.nodes[1], g.nodes[2]
-	n1.http, n1.raft, n1.gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
-	n2.raft, n3.raft = n3.raft, n2.raft
-	n2.gossip, n3.gossip = n3.gossip, n2.gossip
-	n2.http, n3.http = n3.http, n2.http
+	n1.HTTP, n1.Raft, n1.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
+	n2.Raft, n3.Raft = n3.Raft, n2.Raft
+	n2.Gossip, n3.Gossip = n3.Gossip, n2.Gossip
+	n2.HTTP, n3.HTTP = n3.HTTP, n2.HTTP
 	// One seed is enough, because n1 tells the other nodes about each other.
 	for _, p := range g.nodes {
-		p.writeConfig([]string{n1.gossip})
+		p.WriteConfig([]string{n1.Gossip})
 	}
 	began := time.Now()
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	seen := map[uint64]string{}
-	eventually(t, 30*time.Second, "a leader", func() error {
+	wait.For(t, "a leader", func() error {
 		oneLeader(t, seen, g.nodes)
-		_, err := n2.client().Send(context.Background(), "moved", batch("after", 0, 10), batchType, client.SendOptions{})
+		_, err := n2.Client().Send(context.Background(), "moved", batch("after", 0, 10), batchType, client.SendOptions{})
 		return err
 	})
 	t.Logf("a write is acknowledged %s after the start", time.Since(began).Round(time.Millisecond))
@@ -59,12 +61,12 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 		oneLeader(t, seen, g.nodes)
 	}
 	for _, p := range g.nodes {
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
-	waitDelivered(t, g.client(), "moved", 30*time.Second)
+	waitDelivered(t, g.client(), "moved")
 	require.Len(t, checkStored(t, g, "moved", nil), 60, "events acknowledged before and after are stored")
 	for _, m := range clusterOf(t, n2).Members {
-		require.Equal(t, g.byID(m.ID).raft, m.Raft, m.ID)
+		require.Equal(t, g.byID(m.ID).Raft, m.Raft, m.ID)
 	}
 }
 
@@ -89,58 +91,58 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"30m","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "kept", g.addresses(), 2, 5)
-	w.waitAcks(300, 60*time.Second)
+	w.waitAcks(300)
 	acked := w.halt()
 	waitApplied(t, g)
 	before := tailAll(t, g.nodes[0], "kept")
 	id := clusterOf(t, g.nodes[0]).ClusterID
 	survivor, found, lost := g.nodes[0], g.nodes[1], g.nodes[2]
 
-	_, stderr := runPenstock(t, 12, "", "cluster", "recover", "--config", survivor.config)
+	_, stderr := runPenstock(t, 12, "", "cluster", "recover", "--config", survivor.Config)
 	require.Contains(t, stderr, "in use", "it runs")
 	for _, p := range g.nodes {
-		p.kill()
+		p.Kill()
 	}
-	require.NoError(t, os.RemoveAll(lost.dir))
-	survivor.writeConfig([]string{survivor.gossip})
+	require.NoError(t, os.RemoveAll(lost.DataDir))
+	survivor.WriteConfig([]string{survivor.Gossip})
 
-	stdout, stderr := runPenstock(t, 1, "", "cluster", "recover", "--config", survivor.config)
+	stdout, stderr := runPenstock(t, 1, "", "cluster", "recover", "--config", survivor.Config)
 	require.Contains(t, stdout, "lost for good")
 	require.Contains(t, stdout, "n1, n2, n3 -> n1 alone")
 	require.Contains(t, stderr, "nothing was changed; run again with --yes")
-	stdout, _ = runPenstock(t, 0, "", "cluster", "recover", "--config", survivor.config, "--yes", "--reason", "two disks burnt")
+	stdout, _ = runPenstock(t, 0, "", "cluster", "recover", "--config", survivor.Config, "--yes", "--reason", "two disks burnt")
 	require.Contains(t, stdout, "the cluster is now")
-	reports, err := filepath.Glob(filepath.Join(survivor.dir, "recovered-*.json"))
+	reports, err := filepath.Glob(filepath.Join(survivor.DataDir, "recovered-*.json"))
 	require.NoError(t, err)
 	require.Len(t, reports, 1)
 
 	g.leave(found)
 	g.leave(lost)
-	survivor.start()
-	survivor.waitReady(30 * time.Second)
+	survivor.Start()
+	survivor.WaitReady()
 	require.Equal(t, []string{"n1"}, survivor.voters())
 	require.NotEqual(t, id, clusterOf(t, survivor).ClusterID)
 	require.Equal(t, before, tailAll(t, survivor, "kept"), "the node keeps all its events at the same positions")
-	record := audited(t, survivor.client(), "cluster.recover")
+	record := audited(t, survivor.Client(), "cluster.recover")
 	require.Equal(t, "two disks burnt", record[0].Reason)
 
 	for _, name := range []string{"n4", "n5"} {
 		p := g.layout(name)
-		p.writeConfig([]string{survivor.gossip})
+		p.WriteConfig([]string{survivor.Gossip})
 		g.nodes = append(g.nodes, p)
-		p.start()
+		p.Start()
 		survivor.cli("join", name, "--voter")
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 	hook.respondWith(200)
 	sendByID(t, g.client(), "kept", batch("later", 0, 20))
-	waitDelivered(t, g.client(), "kept", 60*time.Second)
+	waitDelivered(t, g.client(), "kept")
 	checkStored(t, g, "kept", acked)
 
-	found.writeConfig([]string{survivor.gossip, found.gossip})
-	found.start()
-	require.Equal(t, 11, found.exit(30*time.Second), "a disk from before the recovery")
-	require.Contains(t, tailOf(found.logTo, 3000), "was recovered as")
+	found.WriteConfig([]string{survivor.Gossip, found.Gossip})
+	found.Start()
+	require.Equal(t, 11, found.WaitExit(), "a disk from before the recovery")
+	require.Contains(t, testcluster.Tail(found.Log, 3000), "was recovered as")
 }
 
 // A second live node with a taken id is rejected, and exits with a clear error. The first keeps running. A killed or
@@ -150,24 +152,23 @@ func TestTwoNodesCannotShareOneID(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	victim := g.follower()
-	for i, end := range []func(){func() { require.Equal(t, 0, victim.term(30*time.Second)) }, victim.kill} {
+	for i, end := range []func(){func() { require.Equal(t, 0, victim.Terminate()) }, victim.Kill} {
 		end()
-		victim.http, victim.raft, victim.gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
-		victim.writeConfig(append([]string{victim.gossip}, g.seeds...))
+		victim.HTTP, victim.Raft, victim.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
+		victim.WriteConfig(append([]string{victim.Gossip}, g.cluster.Seeds...))
 		began := time.Now()
-		victim.start()
-		victim.waitReady(scaled(15 * time.Second))
+		victim.Start()
+		victim.WaitReady()
 		t.Logf("ending %d: ready at a new address after %s", i, time.Since(began).Round(time.Millisecond))
 	}
-	twin := g.layout(victim.id)
-	twin.dir, twin.dlq, twin.config, twin.logTo = twin.dir+"-twin", twin.dlq+"-twin", twin.config+"-twin.yaml", twin.logTo+"-twin"
-	twin.writeConfig(append([]string{twin.gossip}, g.seeds...))
-	t.Cleanup(twin.kill)
-	twin.start()
-	require.Equal(t, 11, twin.exit(30*time.Second))
-	require.Contains(t, tailOf(twin.logTo, 3000), "under a new id")
+	twin := g.layout(victim.ID)
+	twin.DataDir, twin.DeadLetterDir, twin.Config, twin.Log = twin.DataDir+"-twin", twin.DeadLetterDir+"-twin", twin.Config+"-twin.yaml", twin.Log+"-twin"
+	twin.WriteConfig(append([]string{twin.Gossip}, g.cluster.Seeds...))
+	twin.Start()
+	require.Equal(t, 11, twin.WaitExit())
+	require.Contains(t, testcluster.Tail(twin.Log, 3000), "under a new id")
 	for _, p := range g.nodes {
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 }
 
@@ -182,7 +183,7 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	}
 	put(first, 1)
 	put(second, 1)
-	g := startGroup(t, options{env: []string{"PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:" + first + "},${file:" + second + "}"}})
+	g := startGroup(t, options{Env: []string{"PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:" + first + "},${file:" + second + "}"}})
 	steps := 0
 	everywhere := func(a, b byte) {
 		t.Helper()
@@ -190,9 +191,9 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 		put(second, b)
 		steps++
 		for _, p := range g.nodes {
-			p.signal(syscall.SIGHUP)
-			eventually(t, 20*time.Second, p.id+" took the keys over", func() error {
-				if n := strings.Count(tailOf(p.logTo, 1<<20), "configuration reloaded"); n < steps {
+			p.Signal(syscall.SIGHUP)
+			wait.For(t, p.ID+" took the keys over", func() error {
+				if n := strings.Count(testcluster.Tail(p.Log, 1<<20), "configuration reloaded"); n < steps {
 					return fmt.Errorf("%d times", n)
 				}
 				return nil
@@ -203,9 +204,9 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	everywhere(2, 1)
 	everywhere(2, 2)
 	p := g.join("n4")
-	eventually(t, 30*time.Second, "n4 is alive to the others", func() error {
+	wait.For(t, "n4 is alive to the others", func() error {
 		for _, m := range clusterOf(t, g.nodes[0]).Members {
-			if m.ID == p.id && m.Health != "alive" {
+			if m.ID == p.ID && m.Health != "alive" {
 				return fmt.Errorf("%+v", m)
 			}
 		}
@@ -215,9 +216,9 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	put(second, 1)
 	old := g.add("n5")
 	g.leave(old)
-	old.start()
-	eventually(t, 20*time.Second, "the node logs why it is rejected", func() error {
-		if log := tailOf(old.logTo, 1<<16); !strings.Contains(log, "gossip key") {
+	old.Start()
+	wait.For(t, "the node logs why it is rejected", func() error {
+		if log := testcluster.Tail(old.Log, 1<<16); !strings.Contains(log, "gossip key") {
 			return errors.New(log)
 		}
 		return nil

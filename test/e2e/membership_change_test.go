@@ -8,7 +8,6 @@ import (
 	"net"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -16,6 +15,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/formats"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 const exitRemoved = 15
@@ -37,9 +37,9 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 
 	for _, id := range []string{"n4", "n5"} {
 		p := g.add(id)
-		p.start()
+		p.Start()
 		gaps.during("join "+id, func() { g.nodes[0].cli("join", id, "--voter") })
-		p.waitReady(30 * time.Second)
+		p.WaitReady()
 	}
 	require.Equal(t, []string{"n1", "n2", "n3", "n4", "n5"}, g.nodes[0].voters())
 
@@ -48,35 +48,35 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	gaps.during("transfer to n3", func() { g.nodes[0].cli("transfer", "n3") })
 	gaps.during("remove the leader", func() { g.nodes[0].cli("remove", "n3", "--reason", "old machine") })
 	g.leave(leader)
-	require.Equal(t, exitRemoved, leader.exit(30*time.Second), "it drains and ends")
+	require.Equal(t, exitRemoved, leader.WaitExit(), "it drains and ends")
 	gaps.during("transfer to n1", func() { g.nodes[0].cli("transfer", "n1") })
 	paused := g.byID("n4")
-	paused.signal(syscall.SIGSTOP)
+	paused.Signal(syscall.SIGSTOP)
 	g.leave(paused)
-	gaps.during("remove a node that hangs", func() { g.nodes[0].cli("remove", paused.id) })
-	paused.signal(syscall.SIGCONT)
-	require.Equal(t, exitRemoved, paused.exit(30*time.Second), "the node learns of its removal when it returns")
+	gaps.during("remove a node that hangs", func() { g.nodes[0].cli("remove", paused.ID) })
+	paused.Signal(syscall.SIGCONT)
+	require.Equal(t, exitRemoved, paused.WaitExit(), "the node learns of its removal when it returns")
 	require.Len(t, g.nodes[0].voters(), 3)
 
 	// The cluster is undisturbed if a supervisor keeps restarting the removed nodes.
 	term := clusterOf(t, g.leader()).Term
 	gaps.during("removed nodes started again", func() {
 		for _, p := range []*process{leader, paused} {
-			p.start()
-			require.Equal(t, exitRemoved, p.exit(30*time.Second))
+			p.Start()
+			require.Equal(t, exitRemoved, p.WaitExit())
 		}
 	})
 	t.Logf("terms: %d before, %d after", term, clusterOf(t, g.leader()).Term)
 
 	// A dead node is replaced.
 	dead := g.byID("n5")
-	gaps.during("a node dies", dead.kill)
+	gaps.during("a node dies", dead.Kill)
 	g.leave(dead)
 	n6 := g.add("n6")
-	n6.start()
-	gaps.during("replace the dead", func() { g.nodes[0].cli("replace", dead.id, "n6") })
-	n6.waitReady(30 * time.Second)
-	require.NotContains(t, g.leader().voters(), dead.id)
+	n6.Start()
+	gaps.during("replace the dead", func() { g.nodes[0].cli("replace", dead.ID, "n6") })
+	n6.WaitReady()
+	require.NotContains(t, g.leader().voters(), dead.ID)
 	require.Len(t, g.leader().voters(), 3)
 
 	for i := range scale(t, 10, 4) {
@@ -85,10 +85,10 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	acked := w.halt()
 	require.NotEmpty(t, acked)
 	c = g.client()
-	waitDelivered(t, c, "moving", 60*time.Second)
+	waitDelivered(t, c, "moving")
 	checkStored(t, g, "moving", acked)
 	for _, p := range g.nodes {
-		l, err := p.client().Ledger(context.Background(), "moving")
+		l, err := p.Client().Ledger(context.Background(), "moving")
 		require.NoError(t, err)
 		checkBalanced(t, l)
 	}
@@ -101,7 +101,7 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 
 func clusterOf(t *testing.T, p *process) apitype.Cluster {
 	t.Helper()
-	s, err := p.client().Cluster(context.Background())
+	s, err := p.Client().Cluster(context.Background())
 	require.NoError(t, err)
 	return s
 }
@@ -111,7 +111,7 @@ func clusterOf(t *testing.T, p *process) apitype.Cluster {
 func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 4})
+	g := startGroup(t, options{Size: 4})
 	hook := startReceiver(t)
 	hook.respondWith(200)
 	c := g.client()
@@ -125,32 +125,32 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 		if !self {
 			asked = g.follower()
 		}
-		gaps.during(fmt.Sprintf("remove the leader, asked on itself: %v", self), func() { asked.cli("remove", leader.id, "--force") })
-		require.Equal(t, exitRemoved, leader.exit(30*time.Second))
+		gaps.during(fmt.Sprintf("remove the leader, asked on itself: %v", self), func() { asked.cli("remove", leader.ID, "--force") })
+		require.Equal(t, exitRemoved, leader.WaitExit())
 		rest := g.nodes
 		g.leave(leader)
-		require.NotContains(t, g.leader().voters(), leader.id)
-		eventually(t, 30*time.Second, "its emitters have an owner", func() error {
-			l, err := g.leader().client().Ledger(context.Background(), "b40")
+		require.NotContains(t, g.leader().voters(), leader.ID)
+		wait.For(t, "its emitters have an owner", func() error {
+			l, err := g.leader().Client().Ledger(context.Background(), "b40")
 			if err != nil {
 				return err
 			}
 			for _, e := range l.Emitters {
-				if e.Owner == leader.id || e.Owner == "" {
+				if e.Owner == leader.ID || e.Owner == "" {
 					return fmt.Errorf("owner %q", e.Owner)
 				}
 			}
 			return nil
 		})
 		// Join the node before its start, because a node that is not a member exits.
-		g.leader().cli("join", leader.id)
-		leader.start()
-		g.leader().cli("promote", leader.id, "--wait", "60s")
-		leader.waitReady(30 * time.Second)
+		g.leader().cli("join", leader.ID)
+		leader.Start()
+		g.leader().cli("promote", leader.ID, "--wait", "60s")
+		leader.WaitReady()
 		g.nodes = rest
 	}
 	acked := w.halt()
-	l := waitDelivered(t, c, "b40", 60*time.Second)
+	l := waitDelivered(t, c, "b40")
 	checkStored(t, g, "b40", acked)
 	require.Zero(t, l.Emitters[0].Dead)
 }
@@ -159,29 +159,29 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 func TestARestoredClusterRejectsARemovedNodeUntilItJoins(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	old := startGroup(t, options{nodes: 4})
-	eventually(t, 30*time.Second, "remove n4", func() error {
-		out, err := command("--addr", old.nodes[0].http, "cluster", "remove", "n4", "--reason", "sold").CombinedOutput()
+	old := startGroup(t, options{Size: 4})
+	wait.For(t, "remove n4", func() error {
+		out, err := command("--addr", old.nodes[0].HTTP, "cluster", "remove", "n4", "--reason", "sold").CombinedOutput()
 		if err == nil {
 			require.Contains(t, string(out), "rotate the gossip key")
 		}
 		return err
 	})
-	require.Equal(t, exitRemoved, old.byID("n4").exit(30*time.Second))
-	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", old.nodes[0].http, "--reason", "drill")
+	require.Equal(t, exitRemoved, old.byID("n4").WaitExit())
+	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", old.nodes[0].HTTP, "--reason", "drill")
 
-	fresh := newGroup(t, options{nodes: 1})
+	fresh := newGroup(t, options{Size: 1})
 	first := fresh.nodes[0]
-	id, err := hex.DecodeString(runOnBackup(t, backup, "restore", "--from", "-", "--config", first.config).NewClusterID)
+	id, err := hex.DecodeString(runOnBackup(t, backup, "restore", "--from", "-", "--config", first.Config).NewClusterID)
 	require.NoError(t, err)
-	first.start()
-	first.waitReady(30 * time.Second)
+	first.Start()
+	first.WaitReady()
 	greets := func(from string) bool {
 		const speaksRaft = 1
-		conn, err := net.Dial("tcp", first.raft)
+		conn, err := net.Dial("tcp", first.Raft)
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = conn.Write(intruder{cluster: id, from: from}.header(formats.Version, speaksRaft, first.id))
+		_, err = conn.Write(intruder{cluster: id, from: from}.header(formats.Version, speaksRaft, first.ID))
 		require.NoError(t, err)
 		_, err = io.ReadFull(conn, make([]byte, 48))
 		return err == nil
@@ -190,8 +190,8 @@ func TestARestoredClusterRejectsARemovedNodeUntilItJoins(t *testing.T) {
 	require.False(t, greets("n4"))
 
 	back := fresh.add("n4")
-	back.start()
-	first.cli("join", back.id)
-	back.waitReady(30 * time.Second)
+	back.Start()
+	first.cli("join", back.ID)
+	back.WaitReady()
 	require.True(t, greets("n4"))
 }

@@ -13,6 +13,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 )
 
 // gapBound is the longest allowed time without an ack around a membership change. The claim is two seconds. The short
@@ -58,13 +59,13 @@ func watchGaps(w *writers) *gapWatch {
 // during changes the members under load. It checks the longest gap between acks, including those after the change.
 func (g *gapWatch) during(what string, change func()) {
 	g.w.t.Helper()
-	g.w.waitAcks(20, 30*time.Second)
+	g.w.waitAcks(20)
 	g.mu.Lock()
 	g.max = 0
 	g.mu.Unlock()
 	began := time.Now()
 	change()
-	g.w.waitAcks(50, 30*time.Second)
+	g.w.waitAcks(50)
 	g.mu.Lock()
 	gap := g.max
 	g.mu.Unlock()
@@ -75,14 +76,14 @@ func (g *gapWatch) during(what string, change func()) {
 // leave removes a node from the group's checks. The test must stop its process.
 func (g *group) leave(p *process) {
 	g.nodes = slices.DeleteFunc(slices.Clone(g.nodes), func(n *process) bool { return n == p })
-	g.t.Cleanup(p.kill)
+	g.t.Cleanup(p.Kill)
 }
 
 // cli runs a penstock cluster command through one node. It retries, because the leader may be changing.
 func (p *process) cli(verb ...string) {
 	p.g.t.Helper()
-	eventually(p.g.t, 60*time.Second, fmt.Sprint(verb), func() error {
-		out, err := command(append([]string{"--addr", p.http, "cluster"}, verb...)...).CombinedOutput()
+	wait.For(p.g.t, fmt.Sprint(verb), func() error {
+		out, err := command(append([]string{"--addr", p.HTTP, "cluster"}, verb...)...).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -93,7 +94,7 @@ func (p *process) cli(verb ...string) {
 // voters are the voters as a node sees them.
 func (p *process) voters() []string {
 	p.g.t.Helper()
-	s, err := p.client().Cluster(context.Background())
+	s, err := p.Client().Cluster(context.Background())
 	require.NoError(p.g.t, err)
 	var out []string
 	for _, m := range s.Members {
@@ -110,15 +111,15 @@ func oneLeader(t *testing.T, seen map[uint64]string, nodes []*process) {
 	t.Helper()
 	for _, p := range nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		s, err := p.client().Cluster(ctx)
+		s, err := p.Client().Cluster(ctx)
 		cancel()
 		if err != nil || s.State != "leader" {
 			continue
 		}
-		if other, ok := seen[s.Term]; ok && other != p.id {
-			require.FailNow(t, "two leaders", "%s and %s in term %d", other, p.id, s.Term)
+		if other, ok := seen[s.Term]; ok && other != p.ID {
+			require.FailNow(t, "two leaders", "%s and %s in term %d", other, p.ID, s.Term)
 		}
-		seen[s.Term] = p.id
+		seen[s.Term] = p.ID
 	}
 }
 
@@ -126,7 +127,7 @@ func oneLeader(t *testing.T, seen map[uint64]string, nodes []*process) {
 func audited(t *testing.T, c *client.Client, action string) []apitype.AuditRecord {
 	t.Helper()
 	var out []apitype.AuditRecord
-	eventually(t, 20*time.Second, "the trail has "+action, func() error {
+	wait.For(t, "the trail has "+action, func() error {
 		records, err := c.Audit(context.Background(), 500, false)
 		if err != nil {
 			return err

@@ -10,12 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // recovered holds the fields that the tests read from the report of penstock cluster recover.
@@ -48,43 +49,43 @@ func (r recovered) keeps(index uint64) bool {
 func TestRecoverOfADamagedLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{segmentBytes: "1MiB"})
+	g := startGroup(t, options{SegmentBytes: "1MiB"})
 	ctx, c := context.Background(), g.client()
 	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", "", fileEmitter("files", "out", `"batch":{"events":50,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	survivor := g.follower()
 	w := startWriters(t, "kept", g.addresses(), 4, 5)
 	sealedUnderLoad(t, g, w)
-	eventually(t, 60*time.Second, "a sealed segment that is not the first", func() error {
+	wait.For(t, "a sealed segment that is not the first", func() error {
 		if n := len(segments(t, survivor)); n < 5 { // one is active, and one may be a spare
 			return fmt.Errorf("%d segments", n)
 		}
 		return nil
 	})
-	require.Equal(t, 0, survivor.term(20*time.Second), "the node's state now matches its log")
+	require.Equal(t, 0, survivor.Terminate(), "the node's state now matches its log")
 	below := segments(t, survivor)[1]
-	survivor.start()
-	survivor.waitReady(30 * time.Second)
+	survivor.Start()
+	survivor.WaitReady()
 	sealed := len(segments(t, survivor))
-	eventually(t, 60*time.Second, "segments above the state", func() error {
+	wait.For(t, "segments above the state", func() error {
 		if n := len(segments(t, survivor)); n < sealed+2 {
 			return fmt.Errorf("%d segments, %d before", n, sealed)
 		}
 		return nil
 	})
-	survivor.kill()
+	survivor.Kill()
 	w.halt()
 	rest := slices.DeleteFunc(slices.Clone(g.nodes), func(p *process) bool { return p == survivor })
-	waitApplied(t, &group{t: t, nodes: rest})
+	waitApplied(t, &group{t: t, cluster: g.cluster, nodes: rest})
 	before := tailAll(t, rest[0], "kept") // the survivor followed: its log begins as theirs do
 	for _, p := range rest {
-		p.kill()
-		require.NoError(t, os.RemoveAll(p.dir))
+		p.Kill()
+		require.NoError(t, os.RemoveAll(p.DataDir))
 		g.leave(p)
 	}
-	survivor.writeConfig([]string{survivor.gossip})
-	kept := survivor.dir + ".kept"
-	require.NoError(t, os.CopyFS(kept, os.DirFS(survivor.dir)))
+	survivor.WriteConfig([]string{survivor.Gossip})
+	kept := survivor.DataDir + ".kept"
+	require.NoError(t, os.CopyFS(kept, os.DirFS(survivor.DataDir)))
 
 	tear := func() {
 		path, from, end := lastBatch(t, survivor)
@@ -100,8 +101,8 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 		"a torn end": tear,
 	} {
 		t.Run(name, func(t *testing.T) {
-			require.NoError(t, os.RemoveAll(survivor.dir))
-			require.NoError(t, os.CopyFS(survivor.dir, os.DirFS(kept)))
+			require.NoError(t, os.RemoveAll(survivor.DataDir))
+			require.NoError(t, os.CopyFS(survivor.DataDir, os.DirFS(kept)))
 			damage()
 			r := recoverNode(t, survivor)
 			require.Equal(t, strings.Contains(name, "below"), len(r.Holes) > 0, "%+v", r)
@@ -113,19 +114,19 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 		})
 	}
 	t.Run("so many segment files lost that nobody can put the rest together", func(t *testing.T) {
-		require.NoError(t, os.RemoveAll(survivor.dir))
-		require.NoError(t, os.CopyFS(survivor.dir, os.DirFS(kept)))
+		require.NoError(t, os.RemoveAll(survivor.DataDir))
+		require.NoError(t, os.CopyFS(survivor.DataDir, os.DirFS(kept)))
 		for _, path := range segments(t, survivor)[1:] {
 			require.NoError(t, os.Remove(path))
 		}
-		identity, err := os.ReadFile(filepath.Join(survivor.dir, "identity"))
+		identity, err := os.ReadFile(filepath.Join(survivor.DataDir, "identity"))
 		require.NoError(t, err)
 		for _, more := range [][]string{nil, {"--yes", "--reason", "in vain"}} {
-			_, stderr := runPenstock(t, 3, "", append([]string{"cluster", "recover", "--config", survivor.config}, more...)...)
+			_, stderr := runPenstock(t, 3, "", append([]string{"cluster", "recover", "--config", survivor.Config}, more...)...)
 			require.Contains(t, stderr, "missing-segment")
-			require.Contains(t, stderr, survivor.dir)
+			require.Contains(t, stderr, survivor.DataDir)
 		}
-		after, err := os.ReadFile(filepath.Join(survivor.dir, "identity"))
+		after, err := os.ReadFile(filepath.Join(survivor.DataDir, "identity"))
 		require.NoError(t, err)
 		require.Equal(t, identity, after, "nothing was changed")
 		require.Empty(t, reports(t, survivor))
@@ -134,7 +135,7 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 
 func reports(t *testing.T, p *process) []string {
 	t.Helper()
-	list, err := filepath.Glob(filepath.Join(p.dir, "recovered-*.json"))
+	list, err := filepath.Glob(filepath.Join(p.DataDir, "recovered-*.json"))
 	require.NoError(t, err)
 	return list
 }
@@ -142,13 +143,13 @@ func reports(t *testing.T, p *process) []string {
 // recoverNode does a dry run and then the recovery. It returns the report, which must match the dry run's.
 func recoverNode(t *testing.T, p *process) (r recovered) {
 	t.Helper()
-	stdout, stderr := runPenstock(t, 1, "", "--output", "json", "cluster", "recover", "--config", p.config)
+	stdout, stderr := runPenstock(t, 1, "", "--output", "json", "cluster", "recover", "--config", p.Config)
 	require.Contains(t, stderr, "nothing was changed")
 	var plan recovered
 	require.NoError(t, json.Unmarshal([]byte(stdout), &plan))
 	require.Empty(t, plan.New)
 	require.Empty(t, reports(t, p))
-	runPenstock(t, 0, "", "cluster", "recover", "--config", p.config, "--yes", "--reason", "two disks burnt")
+	runPenstock(t, 0, "", "cluster", "recover", "--config", p.Config, "--yes", "--reason", "two disks burnt")
 	list := reports(t, p)
 	require.Len(t, list, 1)
 	b, err := os.ReadFile(list[0])
@@ -175,18 +176,18 @@ func recoverNode(t *testing.T, p *process) (r recovered) {
 // New nodes must join and reach the same state.
 func comesBack(t *testing.T, p *process, r recovered, before []stored) {
 	t.Helper()
-	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: p.g.t.TempDir(), nodes: []*process{p}}
+	g := &group{t: t, cluster: p.g.cluster, nodes: []*process{p}}
 	defer func() {
 		for _, n := range g.nodes {
-			n.kill()
+			n.Kill()
 			if n != p && p.g.t.Failed() {
-				t.Logf("--- log of %s\n%s", n.id, tailOf(n.logTo, 6000))
+				t.Logf("--- log of %s\n%s", n.ID, testcluster.Tail(n.Log, 6000))
 			}
 		}
 	}()
-	p.start()
-	p.waitReady(30 * time.Second)
-	require.Equal(t, []string{p.id}, p.voters())
+	p.Start()
+	p.WaitReady()
+	require.Equal(t, []string{p.ID}, p.voters())
 	shown, want := map[string]bool{}, map[string]bool{}
 	for _, s := range tailAll(t, p, "kept") {
 		shown[s.id] = true
@@ -198,23 +199,23 @@ func comesBack(t *testing.T, p *process, r recovered, before []stored) {
 	}
 	t.Logf("%d of %d events are left", len(want), len(before))
 	require.True(t, maps.Equal(want, shown), "%d are to be left, %d are shown", len(want), len(shown))
-	require.NoDirExists(t, filepath.Join(p.dir, "wal-new"))
-	damaged, err := filepath.Glob(filepath.Join(p.dir, "wal-damaged-*"))
+	require.NoDirExists(t, filepath.Join(p.DataDir, "wal-new"))
+	damaged, err := filepath.Glob(filepath.Join(p.DataDir, "wal-damaged-*"))
 	require.NoError(t, err)
 	require.Equal(t, len(r.Holes) > 0, len(damaged) == 1, "a log with holes is kept apart")
-	require.Equal(t, "two disks burnt", audited(t, p.client(), "cluster.recover")[0].Reason)
+	require.Equal(t, "two disks burnt", audited(t, p.Client(), "cluster.recover")[0].Reason)
 
-	sendByID(t, p.client(), "kept", batch("later", 0, 20))
+	sendByID(t, p.Client(), "kept", batch("later", 0, 20))
 	for _, name := range []string{"n4", "n5"} {
 		n := g.layout(name)
-		n.writeConfig([]string{p.gossip})
+		n.WriteConfig([]string{p.Gossip})
 		g.nodes = append(g.nodes, n)
-		n.start()
+		n.Start()
 		p.cli("join", name, "--voter")
-		n.waitReady(30 * time.Second)
+		n.WaitReady()
 	}
 	sendByID(t, g.client(), "kept", batch("latest", 0, 20))
-	eventually(t, 60*time.Second, "the remaining events are delivered", func() error {
+	wait.For(t, "the remaining events are delivered", func() error {
 		l, err := g.client().Ledger(context.Background(), "kept")
 		if err != nil {
 			return err

@@ -21,7 +21,9 @@ import (
 	"penstock/event"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/testcluster"
 	"penstock/internal/testkit/testtable"
+	"penstock/internal/testkit/wait"
 )
 
 // offsetsTable watches partition "p" of source "in" in one channel, without the node's code for the table.
@@ -36,8 +38,8 @@ func startTable(t *testing.T, channel string) offsetsTable {
 }
 
 func (o offsetsTable) with(opts options) options {
-	opts.env = slices.Concat(opts.env, testbucket.Env, counterEnv(o.t))
-	opts.more = fmt.Sprintf("offsets: {table: %s, endpoint: %q}\n", testtable.Name, o.URL)
+	opts.Env = slices.Concat(opts.Env, testbucket.Env, counterEnv(o.t))
+	opts.Settings = fmt.Sprintf("offsets: {table: %s, endpoint: %q}\n", testtable.Name, o.URL)
 	return opts
 }
 
@@ -56,7 +58,7 @@ func (o offsetsTable) position() int {
 
 func (o offsetsTable) await(position int) {
 	o.t.Helper()
-	eventually(o.t, time.Minute, fmt.Sprint("position ", position, " in the table"), func() error {
+	wait.For(o.t, fmt.Sprint("position ", position, " in the table"), func() error {
 		if got := o.position(); got != position {
 			return fmt.Errorf("it is %d", got)
 		}
@@ -66,8 +68,8 @@ func (o offsetsTable) await(position int) {
 
 // sendAt commits 100 events with an offset, and retries the request until it is acknowledged.
 func (p *process) sendAt(position int) {
-	eventually(p.g.t, time.Minute, "a commit", func() error {
-		_, err := p.client().Send(p.g.t.Context(), "orders", batch("w", 100*position, 100), batchType,
+	wait.For(p.g.t, "a commit", func() error {
+		_, err := p.Client().Send(p.g.t.Context(), "orders", batch("w", 100*position, 100), batchType,
 			client.SendOptions{Source: "in", Partition: "p", Offset: &apitype.SourceOffset{Position: uint64(position)}})
 		return err
 	})
@@ -76,7 +78,7 @@ func (p *process) sendAt(position int) {
 func TestOffsetsTableFollowsTheLogAndIsRefilledOnRequest(t *testing.T) {
 	t.Parallel()
 	table := startTable(t, "orders")
-	g := startGroup(t, table.with(options{nodes: 1, single: true}))
+	g := startGroup(t, table.with(options{Size: 1, Single: true}))
 	g.nodes[0].putOrders()
 	g.nodes[0].sendAt(7)
 	g.run(0, "", "offsets", "publish")
@@ -94,18 +96,18 @@ func TestOffsetsTableLetsASourceResumeWhenTheWholeClusterIsGone(t *testing.T) {
 	table := startTable(t, "numbers")
 	old := startCounting(t, table.with(options{}))
 	old.flowing()
-	runPenstock(t, 0, "", "offsets", "publish", "--addr", old.follower().http)
+	runPenstock(t, 0, "", "offsets", "publish", "--addr", old.follower().HTTP)
 	table.Inject(testtable.Unavailable) // so that the table is behind
 	old.flowing()
 	before := old.verify()
 	for _, p := range old.nodes {
-		p.kill()
+		p.Kill()
 		p.loseDisks()
 	}
 	table.Inject(testtable.None)
 
-	next := counting{startGroup(t, table.with(options{nodes: 1, single: true})), t.TempDir()}
-	export := command("offsets", "export", "--config", next.nodes[0].config)
+	next := counting{startGroup(t, table.with(options{Size: 1, Single: true})), t.TempDir()}
+	export := command("offsets", "export", "--config", next.nodes[0].Config)
 	export.Env = append(os.Environ(), testbucket.Env...)
 	out, err := export.CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -152,26 +154,26 @@ func TestOffsetsTablePassesToARecoveredClusterButNotToARehearsal(t *testing.T) {
 	p.sendAt(2)
 	table.await(2)
 
-	restored := newGroup(t, table.with(options{nodes: 1, single: true})).nodes[0]
-	runOnBackup(t, backup, "restore", "--from", "-", "--config", restored.config)
-	restored.start()
-	restored.waitReady(time.Minute)
+	restored := newGroup(t, table.with(options{Size: 1, Single: true})).nodes[0]
+	runOnBackup(t, backup, "restore", "--from", "-", "--config", restored.Config)
+	restored.Start()
+	restored.WaitReady()
 	_, rejection := restored.g.run(1, "", "offsets", "publish", "--all")
 	require.Contains(t, rejection, "belongs to another cluster")
 	require.EqualValues(t, 1, restored.metric("penstock_offsets_conflict"))
 	require.Equal(t, 2, table.position())
 
 	for _, p := range g.nodes {
-		p.kill()
+		p.Kill()
 	}
-	runPenstock(t, 0, "", "cluster", "recover", "--config", p.config, "--yes", "--reason", "test")
-	p.start()
+	runPenstock(t, 0, "", "cluster", "recover", "--config", p.Config, "--yes", "--reason", "test")
+	p.Start()
 	p.sendAt(3)
 	table.await(3)
 
 	restored.g.run(0, "", "offsets", "publish", "--take-over")
 	p.sendAt(4)
-	runPenstock(t, 1, "", "offsets", "publish", "--addr", p.http)
+	runPenstock(t, 1, "", "offsets", "publish", "--addr", p.HTTP)
 	require.Equal(t, 1, table.position())
 }
 
@@ -194,11 +196,11 @@ func TestOffsetsTableOutageCostsNothing(t *testing.T) {
 		leader := g.leader() // it must also stop and start without the table
 		require.Eventually(t, func() bool { return g.leader().metric("penstock_offsets_lag_seconds") > 1 }, time.Minute, 100*time.Millisecond)
 		t.Logf("%d events; lag %.0f s; %.0f goroutines", 100*sent, leader.metric("penstock_offsets_lag_seconds"), leader.metric("go_goroutines"))
-		require.Zero(t, leader.term(time.Minute))
-		leader.start()
-		leader.waitReady(time.Minute)
+		require.Zero(t, leader.Terminate())
+		leader.Start()
+		leader.WaitReady()
 	}
-	require.EqualValues(t, 100*sent, waitDelivered(t, g.client(), "orders", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, 100*sent, waitDelivered(t, g.client(), "orders").Emitters[0].Delivered)
 	require.Equal(t, 1, table.position())
 	table.Inject(testtable.None)
 	table.await(sent)
@@ -216,14 +218,14 @@ func TestOffsetsTableIsNotSetBackByALeaderThatWakesUp(t *testing.T) {
 	table.Inject(testtable.Unavailable)
 	old.sendAt(1)
 	require.Eventually(t, func() bool { return old.metric("penstock_offsets_lag_seconds") > 0 }, time.Minute, 10*time.Millisecond)
-	old.signal(syscall.SIGSTOP) // between two attempts at its write
+	old.Signal(syscall.SIGSTOP) // between two attempts at its write
 	table.Inject(testtable.None)
 	other.sendAt(2)
 	table.await(2)
-	old.signal(syscall.SIGCONT)
+	old.Signal(syscall.SIGCONT)
 	require.Eventually(t, func() bool { return old.metric("penstock_offsets_lag_seconds") == 0 }, time.Minute, 50*time.Millisecond)
 	require.Equal(t, 2, table.position())
-	require.False(t, slices.ContainsFunc(g.nodes, func(p *process) bool { return strings.Contains(tailOf(p.logTo, 1<<20), "stopped publishing") }))
+	require.False(t, slices.ContainsFunc(g.nodes, func(p *process) bool { return strings.Contains(testcluster.Tail(p.Log, 1<<20), "stopped publishing") }))
 }
 
 func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextActiveNode(t *testing.T) {
@@ -240,15 +242,15 @@ func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextActiveNode(t *test
 	})
 	status, response := a.post("/v1/channels/orders/events?source=in&partition=p&offset=9:0&timeout=3s", batchType, batch("lost", 0, 1))
 	require.Equal(t, http.StatusGatewayTimeout, status, response)
-	a.kill()
+	a.Kill()
 	a.loseDisks()
 	require.Equal(t, 1, table.position(), "the entry was only on the active node's disk")
 
 	bucket.Inject(nil)
 	b := g.add("n2")
-	b.start()
+	b.Start()
 	b.sendAt(2)
 	table.await(2)
-	out, _ := runPenstock(t, 0, "", "offsets", "publish", "--all", "--addr", b.http)
+	out, _ := runPenstock(t, 0, "", "offsets", "publish", "--all", "--addr", b.HTTP)
 	require.Contains(t, out, "generation 1")
 }

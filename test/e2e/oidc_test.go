@@ -15,7 +15,9 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
 	"penstock/internal/testkit/testissuer"
+	"penstock/internal/testkit/wait"
 )
 
 const (
@@ -35,22 +37,22 @@ type ssoCluster struct {
 
 func startWithIssuer(t *testing.T) ssoCluster {
 	c := ssoCluster{keys: newKeys(t, map[string][]string{"root": oneOfEach["root"]}), issuer: testissuer.Start(t)}
-	c.group = newGroup(t, options{token: c.keys.tokens["root"], more: fmt.Sprintf(
+	c.group = newGroup(t, options{Token: c.keys.tokens["root"], Settings: fmt.Sprintf(
 		"log: {level: debug}\nauth: {tokens: %q, issuer: %q, issuer_ca: %q, audience: %s, name_claim: email}\n",
 		"${file:"+c.keys.dir+"/{id}.yaml}", c.issuer.URL, c.issuer.CAFile, testissuer.Audience)})
 	for _, p := range c.nodes {
 		c.setRoles(p, oidcRoles)
-		p.start()
+		p.Start()
 	}
 	for _, p := range c.nodes {
-		p.waitReady(time.Minute)
+		p.WaitReady()
 	}
 	c.follower().expect(201, c.issuer.Login("ada", "platform"), "PUT", "/v1/channels/orders", string(channelSpec("orders", "")))
 	return c
 }
 
 func (c ssoCluster) setRoles(p *process, roles string) {
-	path := filepath.Join(c.keys.dir, p.id+".yaml")
+	path := filepath.Join(c.keys.dir, p.ID+".yaml")
 	require.NoError(c.t, os.WriteFile(path+".new", []byte(roles+"tokens:\n"+c.keys.lines["root"]), 0o600))
 	require.NoError(c.t, os.Rename(path+".new", path))
 }
@@ -59,19 +61,19 @@ func (c ssoCluster) setRoles(p *process, roles string) {
 func (p *process) expect(want int, token, method, path, body string) (response string) {
 	p.g.t.Helper()
 	var status int
-	eventually(p.g.t, time.Minute, "a response of "+p.id, func() error {
+	wait.For(p.g.t, "a response of "+p.ID, func() error {
 		if status, response = p.ask(token, method, path, body); status != want && (status == 503 || status == 504) {
 			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
-	require.Equal(p.g.t, want, status, "%s %s at %s: %s", method, path, p.id, response)
+	require.Equal(p.g.t, want, status, "%s %s at %s: %s", method, path, p.ID, response)
 	return response
 }
 
 // statusLineFor reads while it writes, because the node responds to an oversized header before the header ends.
 func (p *process) statusLineFor(token string) string {
-	conn, err := net.Dial("tcp", p.http)
+	conn, err := net.Dial("tcp", p.HTTP)
 	require.NoError(p.g.t, err)
 	defer conn.Close()
 	require.NoError(p.g.t, conn.SetDeadline(time.Now().Add(time.Minute)))
@@ -104,7 +106,7 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 		p.expect(200, shop, "POST", ordersEvents, "{}")
 		p.expect(200, shop, "GET", ordersEvents, "")
 		p.expect(403, shop, "DELETE", "/v1/channels/orders", "")
-		p.expect(201, admin, "PUT", "/v1/channels/"+p.id, string(channelSpec(p.id, "")))
+		p.expect(201, admin, "PUT", "/v1/channels/"+p.ID, string(channelSpec(p.ID, "")))
 		p.expect(403, admin, "POST", ordersEvents, "{}")
 		p.expect(403, guest, "DELETE", "/v1/channels/orders", "")
 	}
@@ -114,7 +116,7 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 
 	// Only the leader restricts the shop to a source. The loop follows a change of leader.
 	var restricted *process
-	eventually(t, time.Minute, "the leader rejects a request that a follower allows", func() error {
+	wait.For(t, "the leader rejects a request that a follower allows", func() error {
 		if leader := c.leader(); leader != restricted {
 			if restricted != nil {
 				c.setRoles(restricted, oidcRoles)
@@ -123,13 +125,13 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 			c.setRoles(leader, strings.Replace(oidcRoles, "producer:orders", "producer:orders source=shop", 1))
 		}
 		status, response := c.follower().ask(shop, "POST", ordersEvents, "{}")
-		if status != 403 || !strings.Contains(response, "on node "+restricted.id) || !strings.Contains(response, "may only use") {
+		if status != 403 || !strings.Contains(response, "on node "+restricted.ID) || !strings.Contains(response, "may only use") {
 			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
 	for _, p := range c.nodes {
-		require.NotContains(t, tailOf(p.logTo, 1<<30), strings.Split(shop, ".")[1], "the log of %s has a token", p.id)
+		require.NotContains(t, testcluster.Tail(p.Log, 1<<30), strings.Split(shop, ".")[1], "the log of %s has a token", p.ID)
 	}
 }
 
@@ -155,12 +157,12 @@ func TestOIDCKeyRotationAndIssuerOutage(t *testing.T) {
 	everywhere(200, unseen)
 
 	p := c.follower()
-	p.kill()
-	p.start()
-	p.waitReady(time.Minute)
+	p.Kill()
+	p.Start()
+	p.WaitReady()
 	require.Contains(t, p.expect(503, unseen, "POST", ordersEvents, "{}"), "issuer's keys")
 	p.expect(401, "", "DELETE", "/v1/channels/orders", "")
-	require.Contains(t, p.expect(200, c.opts.token, "GET", "/metrics", ""), "\npenstock_node_oidc_issuer_failing 1")
+	require.Contains(t, p.expect(200, c.cluster.Token, "GET", "/metrics", ""), "\npenstock_node_oidc_issuer_failing 1")
 	c.issuer.Down.Store(false)
 	everywhere(200, unseen)
 }
@@ -171,17 +173,17 @@ func TestOIDCTokenExpiresDuringAWaitingRead(t *testing.T) {
 	c := startWithIssuer(t)
 	p := c.follower()
 	token := c.issuer.Sign(map[string]any{"groups": "shop", "exp": time.Now().Unix() + 10})
-	reader, ended := p.clientAs(token), make(chan error, 1)
+	reader, ended := p.ClientAs(token), make(chan error, 1)
 	go func() {
 		_, err := reader.Tail(t.Context(), "orders", client.TailOptions{Wait: time.Minute}, func(client.TailEvent) error { return nil })
 		ended <- err
 	}()
-	eventually(t, time.Minute, "the cached token expires", func() error {
+	wait.For(t, "the cached token expires", func() error {
 		if status, response := p.ask(token, "GET", ordersEvents, ""); status != 401 {
 			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
-	p.expect(200, c.opts.token, "POST", ordersEvents, "{}")
+	p.expect(200, c.cluster.Token, "POST", ordersEvents, "{}")
 	require.ErrorContains(t, <-ended, "while this request waited")
 }

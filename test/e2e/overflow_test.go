@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // noisyBatch returns n events with ids from first on, and size bytes of data. Only an eighth of it compresses, which
@@ -34,8 +34,8 @@ type longOutage struct {
 
 func startLongOutage(t *testing.T, settings string, env ...string) *longOutage {
 	o := &longOutage{dead: startReceiver(t), healthy: startReceiver(t), group: startGroup(t, options{
-		nodes: 1, single: true, segmentBytes: "1MiB", snapshotBytes: "2MiB", maxBytes: "32MiB", trailing: 16,
-		env: append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
+		Size: 1, Single: true, SegmentBytes: "1MiB", SnapshotBytes: "2MiB", MaxBytes: "32MiB", TrailingEntries: 16,
+		Env: append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
 	})}
 	o.dead.respondWith(503)
 	putOrders(t, o.client(), settings, webhookEmitter("dead", o.dead.url(), quickRetries), webhookEmitter("healthy", o.healthy.url(), ""))
@@ -53,7 +53,7 @@ func (o *longOutage) send() int {
 }
 
 func (o *longOutage) sendUntil(what string, done func(status int) bool) {
-	eventually(o.t, 90*time.Second, what, func() error {
+	wait.For(o.t, what, func() error {
 		for {
 			if status := o.send(); done(status) {
 				return nil
@@ -68,7 +68,7 @@ func (o *longOutage) sendUntil(what string, done func(status int) bool) {
 func (o *longOutage) end() apitype.LedgerRow {
 	o.dead.respondWith(200)
 	o.sendUntil("events are accepted again", func(status int) bool { return status == 200 })
-	waitDelivered(o.t, o.client(), "orders", time.Minute)
+	waitDelivered(o.t, o.client(), "orders")
 	row := waitRow(o.t, o.client(), "dead", func(r apitype.LedgerRow) bool { return r.Dead == 0 })
 	require.Len(o.t, o.healthy.takenIDs(o.t), o.acked)
 	require.Len(o.t, o.dead.takenIDs(o.t), o.acked-int(row.Discarded))

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -63,15 +62,15 @@ func TestLongLinesAreTakenWholeOrRejectedWhole(t *testing.T) {
 		}
 		total += 5
 	}
-	waitDelivered(t, c, "long", 30*time.Second)
+	waitDelivered(t, c, "long")
 	before := tailAll(t, follower, "long")
-	require.Equal(t, 0, follower.term(12*time.Second))
-	follower.start()
-	follower.waitReady(20 * time.Second)
+	require.Equal(t, 0, follower.Terminate())
+	follower.Start()
+	follower.WaitReady()
 	require.Equal(t, before, tailAll(t, follower, "long"), "after a restart")
 	longest := 0
 	for _, p := range g.nodes {
-		files, err := filepath.Glob(filepath.Join(p.dlq, "*.jsonl"))
+		files, err := filepath.Glob(filepath.Join(p.DeadLetterDir, "*.jsonl"))
 		require.NoError(t, err)
 		for _, f := range files {
 			b, err := os.ReadFile(f)
@@ -87,7 +86,7 @@ func TestLongLinesAreTakenWholeOrRejectedWhole(t *testing.T) {
 // No number goes through a float.
 func TestNumbersArriveAsTheyWereSent(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	hook := startReceiver(t)
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "numbers", channelSpec("numbers", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
@@ -96,12 +95,12 @@ func TestNumbersArriveAsTheyWereSent(t *testing.T) {
 	hook.respondWith(410)
 	status, response := g.nodes[0].post("/v1/channels/numbers/events", "application/json", []byte(data))
 	require.Equal(t, 200, status, response)
-	waitDelivered(t, c, "numbers", 10*time.Second)
+	waitDelivered(t, c, "numbers")
 	hook.respondWith(200)
 	structured := `{"specversion":"1.0","id":"1","source":"/s","type":"t","data":` + data + `}`
 	status, response = g.nodes[0].post("/v1/channels/numbers/events", "application/cloudevents+json", []byte(structured))
 	require.Equal(t, 200, status, response)
-	waitDelivered(t, c, "numbers", 10*time.Second)
+	waitDelivered(t, c, "numbers")
 	for _, r := range hook.all() {
 		require.Equal(t, data, string(r.body))
 	}
@@ -117,7 +116,7 @@ func deadLetterFiles(t *testing.T, g *group) string {
 	t.Helper()
 	var all strings.Builder
 	for _, p := range g.nodes {
-		files, err := filepath.Glob(filepath.Join(p.dlq, "*.jsonl"))
+		files, err := filepath.Glob(filepath.Join(p.DeadLetterDir, "*.jsonl"))
 		require.NoError(t, err)
 		for _, f := range files {
 			b, err := os.ReadFile(f)
@@ -131,7 +130,7 @@ func deadLetterFiles(t *testing.T, g *group) string {
 // The node never drops the rest of a body silently, and neighbouring events are unaffected.
 func TestBadUTF8IsRejectedWithItsPosition(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	hook := startReceiver(t)
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "text", channelSpec("text", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
@@ -163,7 +162,7 @@ func TestBadUTF8IsRejectedWithItsPosition(t *testing.T) {
 			want = append(want, body)
 		}
 	}
-	waitDelivered(t, c, "text", 10*time.Second)
+	waitDelivered(t, c, "text")
 	var got []string
 	for _, r := range hook.all() {
 		got = append(got, string(r.body))
@@ -203,7 +202,7 @@ func TestDuplicateIDsInOneBatch(t *testing.T) {
 	require.NoError(t, err)
 	results := make(chan int, 2)
 	for _, p := range g.nodes[:2] {
-		cl := p.client()
+		cl := p.Client()
 		go func() {
 			r, err := cl.Send(ctx, "keys", second, batchType, client.SendOptions{})
 			if err != nil {
@@ -229,7 +228,7 @@ func TestDuplicateIDsInOneBatch(t *testing.T) {
 // or a byte order mark is rejected with its position.
 func TestDuplicateKeysAndByteOrderMark(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	hook := startReceiver(t)
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "twice", channelSpec("twice", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
@@ -269,7 +268,7 @@ func TestDuplicateKeysAndByteOrderMark(t *testing.T) {
 		require.Equal(t, first.Events[0].Position, *r.Events[0].DuplicateOf)
 		require.Equal(t, conflict, r.Events[0].Conflict, other)
 	}
-	waitDelivered(t, c, "twice", 10*time.Second)
+	waitDelivered(t, c, "twice")
 	require.Len(t, hook.all(), 2, "no rejected event and no duplicate is stored")
 	for _, r := range hook.all() {
 		require.Equal(t, data, string(r.body))

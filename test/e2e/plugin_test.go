@@ -16,13 +16,14 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // startWithTestPlugin starts one node that has package testplugin as the plugin "test".
 func startWithTestPlugin(t *testing.T) *group {
 	self, err := os.Executable()
 	require.NoError(t, err)
-	return startGroup(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_PLUGINS_EXECUTABLES=test=" + self, "PENSTOCK_SECRET_P=wrong-horse"}})
+	return startGroup(t, options{Size: 1, Single: true, Env: []string{"PENSTOCK_PLUGINS_EXECUTABLES=test=" + self, "PENSTOCK_SECRET_P=wrong-horse"}})
 }
 
 func pluginChannel(name, semantics, plugin string) string {
@@ -68,7 +69,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 		events += "," + event(id, "urn:v1", "{}")
 	}
 	sendByID(t, c, "c", []byte("["+events+"]"))
-	row := waitDelivered(t, c, "c", 30*time.Second).Emitters[0]
+	row := waitDelivered(t, c, "c").Emitters[0]
 	require.Equal(t, []uint64{3, 1, 2}, []uint64{row.Delivered, row.Dead, row.Poison})
 
 	g.applyYAML(0, strings.Replace(yaml, "schemas: {", `schemas: {"urn:v2": {}, `, 1))
@@ -83,7 +84,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 	require.Equal(t, strings.Fields("open prepare:urn:v1 a b busy prepare:urn:v2 early rejected"), strings.Fields(string(text)))
 
 	pid := p.awaitLogLine(`plugin started.*pid\W+(\d+)`)[1]
-	p.kill()
+	p.Kill()
 	require.Eventually(t, func() bool {
 		_, err := os.Readlink("/proc/" + pid + "/exe")
 		return err != nil
@@ -92,7 +93,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 
 func (p *process) awaitLogLine(pattern string) (match []string) {
 	require.Eventually(p.g.t, func() bool {
-		log, _ := os.ReadFile(p.logTo)
+		log, _ := os.ReadFile(p.Log)
 		match = regexp.MustCompile(pattern).FindStringSubmatch(string(log))
 		return match != nil
 	}, time.Minute, 100*time.Millisecond, pattern)
@@ -130,7 +131,7 @@ func TestTheExamplePluginsConformAndCopyEachLineOnceThroughKills(t *testing.T) {
 	grow()
 	fmt.Fprintln(lines, "not JSON")
 
-	g := startGroup(t, options{env: []string{"PENSTOCK_PLUGINS_EXECUTABLES=go=" + dir + "/example,python=" + python}})
+	g := startGroup(t, options{Env: []string{"PENSTOCK_PLUGINS_EXECUTABLES=go=" + dir + "/example,python=" + python}})
 	c, examples := g.client(), map[string]string{"go": dir + "/example", "python": python}
 	for name, path := range examples {
 		runPenstock(t, 0, "", "connector", "conformance", path, "files", "--source", `{"path":"`+lines.Name()+`"}`, "--sink", `{"path":"`+t.TempDir()+`"}`)
@@ -140,14 +141,14 @@ func TestTheExamplePluginsConformAndCopyEachLineOnceThroughKills(t *testing.T) {
 	}
 	for _, p := range g.nodes {
 		grow()
-		eventually(t, time.Minute, "the new lines", func() error { return atLeastAccepted(c, "python", uint64(len(want))) })
-		p.kill()
-		p.start()
-		p.waitReady(time.Minute)
+		wait.For(t, "the new lines", func() error { return atLeastAccepted(c, "python", uint64(len(want))) })
+		p.Kill()
+		p.Start()
+		p.WaitReady()
 	}
 	for name := range examples {
-		eventually(t, time.Minute, "all lines", func() error { return atLeastAccepted(c, name, uint64(len(want)+1)) })
-		require.EqualValues(t, 1, waitDelivered(t, c, name, time.Minute).Emitters[0].Poison)
+		wait.For(t, "all lines", func() error { return atLeastAccepted(c, name, uint64(len(want)+1)) })
+		require.EqualValues(t, 1, waitDelivered(t, c, name).Emitters[0].Poison)
 		files, _ := filepath.Glob(dir + "/" + name + "/*.data")
 		var got []string
 		for _, file := range files {
@@ -192,9 +193,9 @@ func TestHostilePluginsHarmOnlyTheirOwnEmitters(t *testing.T) {
 	}
 	after := p99()
 	for fault := range faults {
-		require.EqualValues(t, 1, waitDelivered(t, c, fault, 2*time.Minute).Emitters[0].Delivered, "the fixed plugin gets the event")
+		require.EqualValues(t, 1, waitDelivered(t, c, fault).Emitters[0].Delivered, "the fixed plugin gets the event")
 	}
-	require.EqualValues(t, sent, waitDelivered(t, c, "good", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, sent, waitDelivered(t, c, "good").Emitters[0].Delivered)
 	t.Logf("ingest p99: %v before, %v beside four hostile plugins, %v after", before, beside, after)
 	if full {
 		require.Less(t, beside, max(before, after)*5/4+time.Millisecond)

@@ -21,6 +21,7 @@ import (
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/wait"
 )
 
 // prometheus is Debian's: on the path, in PROMETHEUS, or in bin (make bin/prometheus).
@@ -48,7 +49,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	binary, upstream := prometheus(t), t.TempDir()
-	g, k := startGuarded(t, options{nodes: 1, single: true, env: counterEnv(t), more: tlsSection(newPKI(t), "accept")}, oneOfEach)
+	g, k := startGuarded(t, options{Size: 1, Single: true, Env: counterEnv(t), Settings: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
 	rejected := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1},"filter":"event.id != ''"`)
 	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), rejected, `{"name":"jobs","kind":"queue"}`), client.PutOptions{})
@@ -56,7 +57,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	_, err = c.Send(ctx, "orders", batch("w", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
 	var letters []apitype.DeadLetter
-	eventually(t, 20*time.Second, "a dead letter", func() error {
+	wait.For(t, "a dead letter", func() error {
 		letters, err = c.DeadLetters(ctx, client.DeadLetterFilter{})
 		if err == nil && len(letters) == 0 {
 			err = fmt.Errorf("none yet")
@@ -69,15 +70,15 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	require.NoError(t, err)
 
 	onS3 := startGroup(t, onBucket(testbucket.InMemory(t))).nodes[0]
-	withBackups := startGroup(t, options{nodes: 1, env: testbucket.Env, more: backupTo(testbucket.InMemory(t), "")})
-	withBackups.add("copy").start()
+	withBackups := startGroup(t, options{Size: 1, Env: testbucket.Env, Settings: backupTo(testbucket.InMemory(t), "")})
+	withBackups.add("copy").Start()
 	withBackups.run(0, "", "cluster", "join", "copy")
 
 	dir, addr := t.TempDir(), launch.FreeAddr(t)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "token"), []byte(k.tokens["viewer"]), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil,
 		"global: {scrape_interval: 1s}\nscrape_configs:\n  - job_name: penstock\n    authorization: {credentials_file: %s/token}\n    static_configs: [{targets: [%q, %q, %q]}]\n",
-		dir, p.http, onS3.http, withBackups.nodes[0].http), 0o600))
+		dir, p.HTTP, onS3.HTTP, withBackups.nodes[0].HTTP), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	require.NoError(t, err)
 	defer log.Close()
@@ -91,7 +92,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	require.NoError(t, err)
 	documented := regexp.MustCompile("(?m)^\\| `(penstock_\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(string(text), -1)
 	require.Greater(t, len(documented), 50)
-	eventually(t, 60*time.Second, "every metric of the document is scraped with its type", func() error {
+	wait.For(t, "every metric of the document is scraped with its type", func() error {
 		found, err := scraped(addr)
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // logOf returns, for each node, values that change with any write to its log.
@@ -20,7 +21,7 @@ func (g *group) logOf() map[string]float64 {
 		for _, name := range []string{
 			"penstock_cluster_commit_index", "penstock_wal_appended_bytes_total", "penstock_wal_fsync_seconds_count", "penstock_wal_retained_bytes", "penstock_wal_segments",
 		} {
-			out[p.id+" "+name] = p.metric(name)
+			out[p.ID+" "+name] = p.metric(name)
 		}
 	}
 	return out
@@ -30,7 +31,7 @@ func (g *group) logOf() map[string]float64 {
 func (g *group) awaitQuiet() map[string]float64 {
 	g.t.Helper()
 	before := g.logOf()
-	eventually(g.t, 30*time.Second, "a quiet log", func() error {
+	wait.For(g.t, "a quiet log", func() error {
 		time.Sleep(time.Second)
 		now := g.logOf()
 		defer func() { before = now }()
@@ -51,7 +52,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	reads := []string{
 		"/v1/channels/orders/ledger", "/v1/channels/orders/offsets", "/v1/dlq", "/v1/dlq/" + b.ids[0], "/v1/audit", "/v1/events/d-0", "/v1/channels/nobody",
 	}
-	leader := b.leader().id
+	leader := b.leader().ID
 	acts := []struct {
 		method, path, body string
 		status             int
@@ -108,10 +109,10 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	})
 	t.Run("without a majority", func(t *testing.T) {
 		for _, p := range b.nodes[1:] {
-			p.kill()
+			p.Kill()
 		}
-		eventually(t, 10*time.Second, "a node without a leader", func() error {
-			s, err := b.nodes[0].client().Cluster(t.Context())
+		wait.For(t, "a node without a leader", func() error {
+			s, err := b.nodes[0].Client().Cluster(t.Context())
 			if err == nil && s.Leader != "" {
 				err = fmt.Errorf("%s leads", s.Leader)
 			}
@@ -151,9 +152,9 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		ask("POST", "/v1/cluster/transfer", `{}`, "")
 		ask("DELETE", "/v1/cluster/members/n3", "", "")
 		wg.Wait()
-		_, errs := runPenstock(t, 1, "", "--addr", b.nodes[0].http, "ledger", "orders")
+		_, errs := runPenstock(t, 1, "", "--addr", b.nodes[0].HTTP, "ledger", "orders")
 		require.Contains(t, errs, "--stale")
-		out, _ := runPenstock(t, 0, "", "--addr", b.nodes[0].http, "ledger", "orders", "--stale")
+		out, _ := runPenstock(t, 0, "", "--addr", b.nodes[0].HTTP, "ledger", "orders", "--stale")
 		require.Contains(t, out, "billing")
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // neighbours is a cluster with the channels evil and honest. An unknown dataschema is poison in both.
@@ -76,7 +77,7 @@ func (n *neighbours) valid(size int) {
 // attack sends evil's requests, with an honest one after each, until done returns true for a response.
 func (n *neighbours) attack(what string, within time.Duration, body func(i int) []byte, done func(status int, response string) bool) {
 	i := 0
-	eventually(n.t, within, what, func() error {
+	wait.Within(n.t, within, what, func() error {
 		i++
 		status, response := n.nodes[i%len(n.nodes)].post(evilPath, batchType, body(i))
 		n.valid(16)
@@ -94,7 +95,7 @@ func (n *neighbours) unharmed() {
 		n.invalid++
 		n.valid(16)
 	}
-	row := waitDelivered(n.t, n.client(), "honest", 20*time.Second).Emitters[0]
+	row := waitDelivered(n.t, n.client(), "honest").Emitters[0]
 	require.EqualValues(n.t, n.invalid, row.Poison)
 	require.Len(n.t, n.hook.takenIDs(n.t), n.sent)
 }
@@ -102,7 +103,7 @@ func (n *neighbours) unharmed() {
 func TestAHostileChannelFillsOnlyItsQuotaOfTheVolumes(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	n := startNeighbours(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}}, nowhere(6)...)
+	n := startNeighbours(t, options{Env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}}, nowhere(6)...)
 	n.attack("every volume is full", 20*time.Second, func(i int) []byte { return poisonBatch(500*i, 500) }, func(int, string) bool {
 		return !slices.ContainsFunc(n.nodes, func(p *process) bool { return p.metric("penstock_dlq_full") == 0 })
 	})
@@ -115,7 +116,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 	t.Parallel()
 	most := scale(t, 1_000_000, 8000)
 	size := min(most/40, 10_000)
-	n := startNeighbours(t, options{env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}}, nowhere(8)...)
+	n := startNeighbours(t, options{Env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}}, nowhere(8)...)
 	idle := n.nodes[0].rss()
 	n.attack("poison is rejected", time.Duration(scale(t, 900, 20))*time.Second, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, response string) bool {
 		return status == 429 && strings.Contains(response, "dead_letter.max_open") &&
@@ -127,7 +128,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 	for _, p := range n.nodes {
 		open := p.metric("penstock_fsm_poison_deliveries")
 		_, anon, peak := p.memoryOf()
-		t.Logf("%s: %.0f dead letters, %d MiB anonymous, peak %d MiB, idle %d MiB", p.id, open, anon/mib, peak/mib, idle/mib)
+		t.Logf("%s: %.0f dead letters, %d MiB anonymous, peak %d MiB, idle %d MiB", p.ID, open, anon/mib, peak/mib, idle/mib)
 		require.Less(t, open, 0.9*float64(most))
 		require.Less(t, anon, idle+int64(most)<<10+int64(scale(t, 256, 64))*mib, "1 KiB for each, and space for garbage")
 	}
@@ -137,7 +138,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	n := startNeighbours(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", maxBytes: "48MiB", trailing: 16}, nowhere(1)...)
+	n := startNeighbours(t, options{SegmentBytes: "1MiB", SnapshotBytes: "1MiB", MaxBytes: "48MiB", TrailingEntries: 16}, nowhere(1)...)
 	n.attack("the backlog is rejected", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, response string) bool {
 		require.NotEqual(t, 507, status, response)
 		return status == 429 && strings.Contains(response, "quota of the log")
@@ -147,7 +148,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 		for held() < 0.69 { // a pass begins at 11/16 in so small a log
 			n.valid(128 << 10)
 		}
-		eventually(t, time.Minute, "the delivered events behind the backlog are freed", func() error {
+		wait.For(t, "the delivered events behind the backlog are freed", func() error {
 			n.valid(16)
 			if ratio := held(); ratio > 0.68 {
 				time.Sleep(100 * time.Millisecond) // a small log is freed slowly, and each request takes 8 KiB of it
@@ -173,7 +174,7 @@ func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 	_, response = g.leader().do("GET", "/v1/dlq", "", nil)
 	id := regexp.MustCompile(`"id": ?("[0-9a-f]{32}")`).FindStringSubmatch(response)[1]
 	as := func(name, method, path string, body []byte) (int, string) {
-		req, err := http.NewRequest(method, "http://"+g.nodes[0].http+path, bytes.NewReader(body))
+		req, err := http.NewRequest(method, "http://"+g.nodes[0].HTTP+path, bytes.NewReader(body))
 		require.NoError(t, err)
 		req.Header.Set("Authorization", "Bearer "+k.tokens[name])
 		req.Header.Set("Content-Type", "application/json")

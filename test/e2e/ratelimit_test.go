@@ -28,7 +28,7 @@ func deliverBacklog(t *testing.T, events int, delay time.Duration, admits map[st
 	for path := range admits {
 		emitters = append(emitters, webhookEmitter(path[1:], web.URL+path, ""))
 	}
-	c := startGroup(t, options{nodes: 3}).client()
+	c := startGroup(t, options{Size: 3}).client()
 	putOrderedChannel(t, c, "", emitters...)
 	pause := func(paused bool) {
 		for path := range admits {

@@ -51,7 +51,7 @@ func startRecipeNode(t *testing.T, more string) recipeNode {
 	for _, name := range []string{"GITHUB", "PAGERDUTY", "CRM", "AWS_ID", "AWS_KEY", "BOT"} {
 		env = append(env, "PENSTOCK_SECRET_"+name+"=the_secret_of_"+name)
 	}
-	k.process = startGroup(t, options{nodes: 1, single: true, env: env, more: more}).nodes[0]
+	k.process = startGroup(t, options{Size: 1, Single: true, Env: env, Settings: more}).nodes[0]
 	return k
 }
 
@@ -63,7 +63,7 @@ func recipe(t *testing.T, channel string) string {
 var recipeHost = regexp.MustCompile(`https?://[a-z0-9.:-]+`)
 
 func (k recipeNode) apply(t *testing.T, channel, host string) {
-	runPenstock(t, 0, recipeHost.ReplaceAllString(recipe(t, channel), host), "--addr", k.http, "channel", "apply", "-f", "-")
+	runPenstock(t, 0, recipeHost.ReplaceAllString(recipe(t, channel), host), "--addr", k.HTTP, "channel", "apply", "-f", "-")
 }
 
 func (k recipeNode) send(t *testing.T, channel, data string) {
@@ -79,7 +79,7 @@ func githubSignature(secret, body string) string {
 }
 
 func (k recipeNode) sendAsGitHub(t *testing.T, channel, body string) {
-	r, err := http.NewRequest(http.MethodPost, "http://"+k.http+"/v1/channels/"+channel+"/inbound", strings.NewReader(body))
+	r, err := http.NewRequest(http.MethodPost, "http://"+k.HTTP+"/v1/channels/"+channel+"/inbound", strings.NewReader(body))
 	require.NoError(t, err)
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("X-GitHub-Event", "pull_request")
@@ -114,7 +114,7 @@ func TestTheRecipesSendWhatTheirServicesDocument(t *testing.T) {
 		shell := func(mark string) string {
 			cmd := exec.Command("sh", "-ec", printedIn(t, "apis.md", mark, "penstock ", binary+" "))
 			cmd.Dir = dir
-			cmd.Env = []string{"PENSTOCK_ADDR=" + k.http}
+			cmd.Env = []string{"PENSTOCK_ADDR=" + k.HTTP}
 			out, err := cmd.CombinedOutput()
 			require.NoError(t, err, "%s", out)
 			return string(out)
@@ -164,9 +164,9 @@ func TestTheRecipesSendWhatTheirServicesDocument(t *testing.T) {
 	})
 
 	t.Run("an archive", func(t *testing.T) {
-		runPenstock(t, 0, strings.Replace(recipe(t, "orders"), "/mnt/archive", archive, 1), "--addr", k.http, "channel", "apply", "-f", "-")
+		runPenstock(t, 0, strings.Replace(recipe(t, "orders"), "/mnt/archive", archive, 1), "--addr", k.HTTP, "channel", "apply", "-f", "-")
 		k.send(t, "orders", `{"id":1,"total":9.90,"customer":{"name":"Ada","address":{"country":"UK"}},"items":[{"sku":"a","engraving":"For Ada"}]}`)
-		waitDelivered(t, k.client(), "orders", time.Minute)
+		waitDelivered(t, k.Client(), "orders")
 		out, err := exec.Command("grep", "-rh", "", archive).Output()
 		require.NoError(t, err)
 		require.Contains(t, string(out), `{"id":1,"total":9.90,"country":"UK","items":[{"sku":"a"}]}`)
@@ -183,7 +183,7 @@ func TestAlertmanagerListsTheAlertsThatItsRecipeSends(t *testing.T) {
 	waitListening(t, address)
 	k.apply(t, "payments", "http://"+address)
 	k.send(t, "payments", `{"order":12345678901234567890,"reason":"the \"card\"\nhas expired"}`)
-	require.EqualValues(t, 1, waitDelivered(t, k.client(), "payments", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, 1, waitDelivered(t, k.Client(), "payments").Emitters[0].Delivered)
 
 	r, err := http.NewRequest(http.MethodGet, "http://"+address+"/api/v2/alerts", nil)
 	require.NoError(t, err)

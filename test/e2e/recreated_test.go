@@ -16,7 +16,7 @@ import (
 // or exit with the reason. It must not skip the first new events silently.
 func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c, ctx := g.client(), context.Background()
 	put := func() {
 		_, err := c.PutChannel(ctx, "again", channelSpec("again", ""), client.PutOptions{})
@@ -28,7 +28,7 @@ func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	ended, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var shown, said bytes.Buffer
-	tail := exec.CommandContext(ended, binary, "--addr", g.nodes[0].http, "tail", "-f", "again")
+	tail := exec.CommandContext(ended, binary, "--addr", g.nodes[0].HTTP, "tail", "-f", "again")
 	tail.Stdout, tail.Stderr = &shown, &said
 	require.NoError(t, tail.Start())
 	time.Sleep(time.Second) // it has shown the old event, and waits

@@ -16,6 +16,8 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )
@@ -27,7 +29,7 @@ import (
 func TestFlippedBitsAreRepairedOrRejected(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16, env: []string{"PENSTOCK_WAL_SCRUB=1s"}})
+	g := startGroup(t, options{SegmentBytes: "1MiB", TrailingEntries: 16, Env: []string{"PENSTOCK_WAL_SCRUB=1s"}})
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", `"batch":{"events":100,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
@@ -41,25 +43,25 @@ func TestFlippedBitsAreRepairedOrRejected(t *testing.T) {
 				if leads {
 					victim = g.leader()
 				}
-				name := fmt.Sprintf("%s of %s (leader: %v)", what, victim.id, leads)
+				name := fmt.Sprintf("%s of %s (leader: %v)", what, victim.ID, leads)
 				before := lastIndexOf(t, victim)
-				victim.kill()
+				victim.Kill()
 				path, at := pick(t, victim, round)
 				flipBit(t, path, at)
-				reports := func() int { return strings.Count(tailOf(victim.logTo, 1<<30), "log is damaged") }
+				reports := func() int { return strings.Count(testcluster.Tail(victim.Log, 1<<30), "log is damaged") }
 				earlier := reports()
 				began := time.Now()
-				victim.start()
-				victim.waitReady(40 * time.Second)
+				victim.Start()
+				victim.WaitReady()
 				require.GreaterOrEqual(t, lastIndexOf(t, victim), before, name)
-				eventually(t, 30*time.Second, name+" is noticed", func() error { // a start does not read a sealed segment
+				wait.For(t, name+" is noticed", func() error { // a start does not read a sealed segment
 					if _, err := os.Stat(path); err == nil && reports() == earlier {
 						return fmt.Errorf("%s is neither reported nor dropped", path)
 					}
 					return nil
 				})
 				t.Logf("%s, %s byte %d: ready after %s", name, filepath.Base(path), at, time.Since(began).Round(time.Millisecond))
-				w.waitAcks(100, 20*time.Second)
+				w.waitAcks(100)
 			}
 		}
 		t.Run("snapshot", func(t *testing.T) { flipSnapshot(t, g, w) })
@@ -67,12 +69,12 @@ func TestFlippedBitsAreRepairedOrRejected(t *testing.T) {
 		t.Run("stable store", func(t *testing.T) { flipStable(t, g, w) })
 	}
 	acked := w.halt()
-	waitDelivered(t, c, "load", 60*time.Second)
+	waitDelivered(t, c, "load")
 	checkStored(t, g, "load", acked)
 	t.Logf("%d acknowledged, none lost", len(acked))
 	for _, p := range g.nodes {
-		require.Equal(t, 0, p.term(15*time.Second), "%s", tailOf(p.logTo, 2000))
-		runPenstock(t, 0, "", "wal", "verify", p.dir)
+		require.Equal(t, 0, p.Terminate(), "%s", testcluster.Tail(p.Log, 2000))
+		runPenstock(t, 0, "", "wal", "verify", p.DataDir)
 	}
 }
 
@@ -80,7 +82,7 @@ func TestFlippedBitsAreRepairedOrRejected(t *testing.T) {
 // the entries from its peers without a restart. The scrub runs every second instead of daily.
 func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16, env: []string{"PENSTOCK_WAL_SCRUB=1s"}})
+	g := startGroup(t, options{SegmentBytes: "1MiB", TrailingEntries: 16, Env: []string{"PENSTOCK_WAL_SCRUB=1s"}})
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", `"retention":{"keep":"1h"}`), client.PutOptions{})
 	require.NoError(t, err)
@@ -89,18 +91,18 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 	for _, victim := range []*process{g.follower(), g.leader()} {
 		path, at := sealedBit(t, victim, 0)
 		flipBit(t, path, at)
-		eventually(t, 30*time.Second, victim.id+" repairs it", func() error {
-			if !strings.Contains(tailOf(victim.logTo, 1<<20), "log segment repaired") {
+		wait.For(t, victim.ID+" repairs it", func() error {
+			if !strings.Contains(testcluster.Tail(victim.Log, 1<<20), "log segment repaired") {
 				return fmt.Errorf("nothing repaired yet")
 			}
 			return nil
 		})
-		w.waitAcks(100, 20*time.Second)
+		w.waitAcks(100)
 	}
 	checkStored(t, g, "load", w.halt())
 	for _, p := range g.nodes {
-		require.Equal(t, 0, p.term(15*time.Second), "%s", tailOf(p.logTo, 2000))
-		runPenstock(t, 0, "", "wal", "verify", p.dir)
+		require.Equal(t, 0, p.Terminate(), "%s", testcluster.Tail(p.Log, 2000))
+		runPenstock(t, 0, "", "wal", "verify", p.DataDir)
 	}
 }
 
@@ -108,35 +110,35 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 // restored.
 func TestDamagedClusterOfOneIsRejected(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "one", channelSpec("one", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "one", g.addresses(), 2, 5)
-	w.waitAcks(200, 20*time.Second)
+	w.waitAcks(200)
 	acked := w.halt()
 	p := g.nodes[0]
-	p.kill()
+	p.Kill()
 	path, at := activeBit(t, p, 0)
 	flipBit(t, path, at)
 	for range 2 {
-		p.start()
-		require.Equal(t, 3, p.exit(15*time.Second), "%s", tailOf(p.logTo, 2000))
+		p.Start()
+		require.Equal(t, 3, p.WaitExit(), "%s", testcluster.Tail(p.Log, 2000))
 		requireLogged(t, p, "a cluster of one has no other copy", "the reason")
 	}
 	flipBit(t, path, at)
-	p.start()
-	p.waitReady(20 * time.Second)
+	p.Start()
+	p.WaitReady()
 	checkStored(t, g, "one", acked)
 }
 
 // sealedUnderLoad waits until every node has sealed segments.
 func sealedUnderLoad(t *testing.T, g *group, w *writers) {
 	t.Helper()
-	eventually(t, 60*time.Second, "sealed segments on every node", func() error {
+	wait.For(t, "sealed segments on every node", func() error {
 		for _, p := range g.nodes {
 			if n := len(segments(t, p)); n < 3 {
-				return fmt.Errorf("%s has %d segments, %d acks", p.id, n, w.count())
+				return fmt.Errorf("%s has %d segments, %d acks", p.ID, n, w.count())
 			}
 		}
 		return nil
@@ -146,7 +148,7 @@ func sealedUnderLoad(t *testing.T, g *group, w *writers) {
 // segments are the files of the log, oldest first.
 func segments(t *testing.T, p *process) []string {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(p.dir, "wal", "wal-*.seg"))
+	paths, err := filepath.Glob(filepath.Join(p.DataDir, "wal", "wal-*.seg"))
 	require.NoError(t, err)
 	slices.Sort(paths)
 	return paths
@@ -200,14 +202,14 @@ func flipBit(t *testing.T, path string, at int64) {
 
 func lastIndexOf(t *testing.T, p *process) uint64 {
 	t.Helper()
-	s, err := p.client().Cluster(context.Background())
+	s, err := p.Client().Cluster(context.Background())
 	require.NoError(t, err)
 	return s.LastIndex
 }
 
 func requireLogged(t *testing.T, p *process, what, msg string) {
 	t.Helper()
-	f, err := os.Open(p.logTo)
+	f, err := os.Open(p.Log)
 	require.NoError(t, err)
 	defer f.Close()
 	b, err := io.ReadAll(f)
@@ -218,62 +220,62 @@ func requireLogged(t *testing.T, p *process, what, msg string) {
 func flipSnapshot(t *testing.T, g *group, w *writers) {
 	victim := g.follower()
 	victim.snapshot()
-	w.waitAcks(20, 20*time.Second)
+	w.waitAcks(20)
 	victim.snapshot()
-	victim.kill()
-	paths, err := filepath.Glob(filepath.Join(victim.dir, "snapshots", "*.snap"))
+	victim.Kill()
+	paths, err := filepath.Glob(filepath.Join(victim.DataDir, "snapshots", "*.snap"))
 	require.NoError(t, err)
 	require.NotEmpty(t, paths)
 	slices.Sort(paths)
 	newest := paths[len(paths)-1]
 	flipBit(t, newest, 100)
-	victim.start()
-	victim.waitReady(40 * time.Second)
+	victim.Start()
+	victim.WaitReady()
 	require.FileExists(t, newest+".damaged", "kept, not deleted")
-	w.waitAcks(50, 20*time.Second)
+	w.waitAcks(50)
 	// Damage all of them, so that the node loses the source of its state and must fetch it from a peer.
-	victim.kill()
-	paths, err = filepath.Glob(filepath.Join(victim.dir, "snapshots", "*.snap"))
+	victim.Kill()
+	paths, err = filepath.Glob(filepath.Join(victim.DataDir, "snapshots", "*.snap"))
 	require.NoError(t, err)
 	for _, path := range paths {
 		flipBit(t, path, 100)
 	}
-	require.NoError(t, os.Remove(filepath.Join(victim.dir, "fsm.db")))
-	victim.start()
-	victim.waitReady(40 * time.Second)
-	w.waitAcks(50, 20*time.Second)
+	require.NoError(t, os.Remove(filepath.Join(victim.DataDir, "fsm.db")))
+	victim.Start()
+	victim.WaitReady()
+	w.waitAcks(50)
 }
 
 func flipCheckpoint(t *testing.T, g *group, w *writers) {
 	victim := g.follower()
-	require.Equal(t, 0, victim.term(15*time.Second), "a checkpoint is written at a clean stop")
-	path := filepath.Join(victim.dir, "fsm.db")
+	require.Equal(t, 0, victim.Terminate(), "a checkpoint is written at a clean stop")
+	path := filepath.Join(victim.DataDir, "fsm.db")
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	for page := int64(2); page < int64(len(b))/4096; page++ { // all of them: a page may be free
 		flipBit(t, path, page*4096+8)
 	}
-	victim.start()
-	victim.waitReady(40 * time.Second)
+	victim.Start()
+	victim.WaitReady()
 	kept, err := filepath.Glob(path + ".damaged-*")
 	require.NoError(t, err)
 	require.NotEmpty(t, kept, "the file is quarantined and rebuilt")
-	w.waitAcks(50, 20*time.Second)
+	w.waitAcks(50)
 }
 
 func flipStable(t *testing.T, g *group, w *writers) {
 	for _, at := range []int64{16 + 48, 4096 + 16 + 48} { // the transaction number of either root: bbolt alone would take the other one
 		victim := g.follower()
-		victim.kill()
-		path := filepath.Join(victim.dir, "stable.db")
+		victim.Kill()
+		path := filepath.Join(victim.DataDir, "stable.db")
 		flipBit(t, path, at)
-		victim.start()
-		require.Equal(t, 10, victim.exit(15*time.Second), "%s", tailOf(victim.logTo, 2000))
+		victim.Start()
+		require.Equal(t, 10, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
 		requireLogged(t, victim, "it holds this node's vote", "the reason and the remedy")
-		w.waitAcks(50, 20*time.Second)
+		w.waitAcks(50)
 		flipBit(t, path, at)
-		victim.start()
-		victim.waitReady(40 * time.Second)
+		victim.Start()
+		victim.WaitReady()
 	}
 }
 
@@ -287,38 +289,38 @@ func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 2, 5)
-	w.waitAcks(300, 20*time.Second)
+	w.waitAcks(300)
 	w.halt()
 	for _, p := range g.nodes {
-		p.term(15 * time.Second)
+		p.Terminate()
 	}
 	lost := uint64(0)
 	for _, p := range g.nodes {
 		lost = flipEntry(t, p, lost)
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
-	eventually(t, 40*time.Second, "a node reports that no node may lead", func() error {
+	wait.For(t, "a node reports that no node may lead", func() error {
 		for _, p := range g.nodes {
-			if strings.Contains(tailOf(p.logTo, 1<<20), "rejects candidates whose log ends before its own state") {
+			if strings.Contains(testcluster.Tail(p.Log, 1<<20), "rejects candidates whose log ends before its own state") {
 				return nil
 			}
 		}
 		return fmt.Errorf("none does")
 	})
 	for _, p := range g.nodes {
-		p.kill()
-		require.NoError(t, os.Rename(filepath.Join(p.dir, "fsm.db"), filepath.Join(p.dir, "fsm.db.aside")))
+		p.Kill()
+		require.NoError(t, os.Rename(filepath.Join(p.DataDir, "fsm.db"), filepath.Join(p.DataDir, "fsm.db.aside")))
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(40 * time.Second)
+		p.WaitReady()
 	}
 	w = startWriters(t, "load", g.addresses(), 2, 5)
-	w.waitAcks(100, 20*time.Second)
+	w.waitAcks(100)
 	checkStored(t, g, "load", w.halt())
 }
 
@@ -327,7 +329,7 @@ func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 func flipEntry(t *testing.T, p *process, index uint64) uint64 {
 	t.Helper()
 	var large []wal.Record
-	require.NoError(t, wal.Walk(vfs.OS, filepath.Join(p.dir, "wal"), func(r wal.Record) error {
+	require.NoError(t, wal.Walk(vfs.OS, filepath.Join(p.DataDir, "wal"), func(r wal.Record) error {
 		if len(r.Data) > 300 && (index == 0 || r.Index == index) {
 			r.Data = nil
 			large = append(large, r)
@@ -336,7 +338,7 @@ func flipEntry(t *testing.T, p *process, index uint64) uint64 {
 	}))
 	require.NotEmpty(t, large)
 	r := large[len(large)/2]
-	flipBit(t, filepath.Join(p.dir, "wal", fmt.Sprintf("wal-%020d.seg", r.Segment)), r.DataOffset(150))
+	flipBit(t, filepath.Join(p.DataDir, "wal", fmt.Sprintf("wal-%020d.seg", r.Segment)), r.DataOffset(150))
 	return r.Index
 }
 
@@ -344,7 +346,7 @@ func flipEntry(t *testing.T, p *process, index uint64) uint64 {
 func TestDamageThatAStartDidNotReadIsRepairedOrCausesDoubt(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{segmentBytes: "1MiB"})
+	g := startGroup(t, options{SegmentBytes: "1MiB"})
 	_, err := g.client().PutChannel(t.Context(), "load", channelSpec("load", ""), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
@@ -352,29 +354,29 @@ func TestDamageThatAStartDidNotReadIsRepairedOrCausesDoubt(t *testing.T) {
 	acked := w.halt()
 
 	victim := g.follower()
-	victim.kill()
+	victim.Kill()
 	lost := flipEntry(t, victim, 0)
-	victim.start()
-	victim.waitReady(40 * time.Second)
+	victim.Start()
+	victim.WaitReady()
 	requireLogged(t, victim, "log segment repaired", "a peer has the entry")
 	checkStored(t, g, "load", acked)
 
 	for _, p := range g.nodes {
-		p.term(15 * time.Second)
+		p.Terminate()
 	}
 	for _, p := range g.nodes {
 		flipEntry(t, p, lost)
-		p.start()
+		p.Start()
 	}
 	exits := 0
-	eventually(t, 90*time.Second, "a node is in doubt, because no peer has the entry", func() (err error) {
+	wait.For(t, "a node is in doubt, because no peer has the entry", func() (err error) {
 		for _, p := range g.nodes {
-			if p.ended() {
-				require.Equal(t, 17, p.exit(time.Second), "a supervisor restarts it")
+			if p.Ended() {
+				require.Equal(t, 17, p.WaitExit(), "a supervisor restarts it")
 				exits++
-				p.start()
+				p.Start()
 			}
-			if _, err = os.Stat(filepath.Join(p.dir, "doubt")); err == nil {
+			if _, err = os.Stat(filepath.Join(p.DataDir, "doubt")); err == nil {
 				return nil
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 const mib = 1 << 20
@@ -53,7 +54,7 @@ func bulk(t *testing.T, addresses []string, channel string, total int) {
 					}
 					fmt.Fprintf(&b, "{\"blob\":%q}\n", base64.StdEncoding.EncodeToString(raw))
 				}
-				eventually(t, 60*time.Second, "an ack of a bulk batch", func() error {
+				wait.For(t, "an ack of a bulk batch", func() error {
 					_, err := c.Send(context.Background(), channel, []byte(b.String()), "application/x-ndjson", client.SendOptions{})
 					return err
 				})
@@ -88,9 +89,9 @@ func dirSize(t *testing.T, dir string) (total int64) {
 func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	systems.Only(t)
 	total, most := scale(t, 2048, 256)*mib, int64(512*mib)
-	opts := options{segmentBytes: "64MiB", snapshotBytes: "128MiB"}
+	opts := options{SegmentBytes: "64MiB", SnapshotBytes: "128MiB"}
 	if total < 2048*mib {
-		opts.segmentBytes, opts.snapshotBytes = "8MiB", "16MiB"
+		opts.SegmentBytes, opts.SnapshotBytes = "8MiB", "16MiB"
 		most /= 8
 	}
 	g := startGroup(t, opts)
@@ -120,7 +121,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 		slices.Sort(ids)
 		return ids
 	}
-	eventually(t, 20*time.Second, "10 dead letters", func() error {
+	wait.For(t, "10 dead letters", func() error {
 		if n := len(dead()); n != 10 {
 			return fmt.Errorf("%d", n)
 		}
@@ -133,17 +134,17 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	require.NoError(t, err)
 
 	bulk(t, g.addresses(), "flow", total)
-	eventually(t, 60*time.Second, "the log went", func() error {
+	wait.For(t, "the log went", func() error {
 		for _, p := range g.nodes {
-			if n := dirSize(t, filepath.Join(p.dir, "wal")); n >= most {
-				return fmt.Errorf("%s holds %d MiB of log, most is %d", p.id, n/mib, most/mib)
+			if n := dirSize(t, filepath.Join(p.DataDir, "wal")); n >= most {
+				return fmt.Errorf("%s holds %d MiB of log, most is %d", p.ID, n/mib, most/mib)
 			}
-			s, err := p.client().Cluster(ctx)
+			s, err := p.Client().Cluster(ctx)
 			if err != nil {
 				return err
 			}
 			if s.FirstIndex <= before[999].pos.Index {
-				return fmt.Errorf("the log of %s begins at %d, floor %d", p.id, s.FirstIndex, s.Floor)
+				return fmt.Errorf("the log of %s begins at %d, floor %d", p.ID, s.FirstIndex, s.Floor)
 			}
 		}
 		return nil
@@ -152,8 +153,8 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	check := func() {
 		t.Helper()
 		for _, p := range g.nodes {
-			require.Equal(t, before, tailAll(t, p, "stuck"), "on %s", p.id)
-			require.Equal(t, lettersBefore, tailAll(t, p, "letters"), "on %s", p.id)
+			require.Equal(t, before, tailAll(t, p, "stuck"), "on %s", p.ID)
+			require.Equal(t, lettersBefore, tailAll(t, p, "letters"), "on %s", p.ID)
 		}
 		require.Equal(t, letters, dead())
 		now, err := c.Explain(ctx, "stuck-500", client.ExplainOptions{})
@@ -167,13 +168,13 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 
 	// The same holds after all nodes were killed, and on a node with an empty disk.
 	for _, p := range g.nodes {
-		p.kill()
+		p.Kill()
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(60 * time.Second)
+		p.WaitReady()
 	}
 	g.join("n4")
 	waitApplied(t, g)
@@ -181,8 +182,8 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 
 	stuck.respondWith(200)
 	gone.respondWith(200)
-	waitDelivered(t, c, "stuck", 60*time.Second)
-	eventually(t, 30*time.Second, "the dead letters are replayed", func() error { // an election fails a part of a replay
+	waitDelivered(t, c, "stuck")
+	wait.For(t, "the dead letters are replayed", func() error { // an election fails a part of a replay
 		open := dead()
 		if len(open) == 0 {
 			return nil
@@ -210,7 +211,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 		require.Equal(t, 1, n, "%s was delivered %d times without any failure in between", id, n)
 	}
 	// The events are no longer needed, so the log and the state drop them.
-	eventually(t, 30*time.Second, "nothing is carried any more", func() error {
+	wait.For(t, "nothing is carried any more", func() error {
 		_, response := g.leader().do("GET", "/metrics", "", nil)
 		if !strings.Contains(response, "\npenstock_retention_carried_events 0\n") {
 			return fmt.Errorf("still carried")
@@ -225,7 +226,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 func TestTheLogKeepsToItsBound(t *testing.T) {
 	systems.Only(t)
 	const most = 32 * mib
-	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "2MiB", maxBytes: "32MiB"})
+	g := startGroup(t, options{SegmentBytes: "1MiB", SnapshotBytes: "2MiB", MaxBytes: "32MiB"})
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
@@ -262,11 +263,11 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 	}
 	t.Logf("%d MiB of kept events, %d rejections", sent/mib, rejected)
 	for _, p := range g.nodes {
-		require.Less(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.id)
+		require.Less(t, dirSize(t, filepath.Join(p.DataDir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.ID)
 	}
 	// Read only the oldest event. The node is still dropping events, so a second page could get a 410.
 	var oldest uint64
-	_, err = g.leader().client().Tail(ctx, "kept", client.TailOptions{Limit: 1}, func(e client.TailEvent) error {
+	_, err = g.leader().Client().Tail(ctx, "kept", client.TailOptions{Limit: 1}, func(e client.TailEvent) error {
 		oldest = e.Position.Index
 		return nil
 	})
@@ -275,7 +276,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 
 	// Pending events: they stay, and so the bound is reached.
 	acked := map[string]bool{}
-	eventually(t, 120*time.Second, "a rejection", func() error {
+	wait.For(t, "a rejection", func() error {
 		for {
 			n := 10_000 + len(acked)
 			switch status, response := g.nodes[n%3].post("/v1/channels/stuck/events", "application/cloudevents+json", event(n)); status {
@@ -290,11 +291,11 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 		}
 	})
 	for _, p := range g.nodes {
-		require.Less(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.id)
+		require.Less(t, dirSize(t, filepath.Join(p.DataDir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.ID)
 	}
 	hook.respondWith(200)
-	waitDelivered(t, c, "stuck", 120*time.Second)
-	eventually(t, 60*time.Second, "events are taken again", func() error {
+	waitDelivered(t, c, "stuck")
+	wait.For(t, "events are taken again", func() error {
 		for i, p := range g.nodes {
 			if status, response := p.post("/v1/channels/kept/events", "application/cloudevents+json", event(20_000+i)); status != 200 {
 				return fmt.Errorf("%d %s", status, response)

@@ -6,20 +6,20 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 const quickRetries = `"retry":{"ttl":"24h","backoff":{"min":"100ms","max":"500ms"}}`
 
 func putOrders(t *testing.T, c *client.Client, extra string, emitters ...string) {
 	t.Helper()
-	eventually(t, 30*time.Second, "the channel is applied", func() error {
+	wait.For(t, "the channel is applied", func() error {
 		_, err := c.PutChannel(t.Context(), "orders", channelSpec("orders", extra, emitters...), client.PutOptions{})
 		return err
 	})
@@ -28,7 +28,7 @@ func putOrders(t *testing.T, c *client.Client, extra string, emitters ...string)
 // waitRow waits for a condition on one row of the ledger of orders. Every ledger that it reads must balance.
 func waitRow(t *testing.T, c *client.Client, emitter string, ok func(apitype.LedgerRow) bool) (row apitype.LedgerRow) {
 	t.Helper()
-	eventually(t, 90*time.Second, "the ledger of "+emitter, func() error {
+	wait.For(t, "the ledger of "+emitter, func() error {
 		l, err := c.Ledger(t.Context(), "orders")
 		if err != nil {
 			return err
@@ -68,7 +68,7 @@ func (r *receiver) takenIDs(t *testing.T) map[string]bool {
 
 func TestAFilterSelectsEventsAndKeepsTooCostlyOnesAsPoison(t *testing.T) {
 	t.Parallel()
-	c, hook := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t)
+	c, hook := startGroup(t, options{Size: 1, Single: true}).client(), startReceiver(t)
 	_, err := c.PutChannel(t.Context(), "orders", channelSpec("orders", "", webhookEmitter("a", hook.url(), `"filter":"1 +"`)), client.PutOptions{})
 	require.ErrorContains(t, err, "emitters[a].filter: 1:4")
 	putOrders(t, c, "", webhookEmitter("a", hook.url(), `"types":["order.*"],"filter":"data.all(i, i in data) && data[0] == 1","batch":{"events":10}`))
@@ -91,12 +91,12 @@ func TestAFilterSelectsEventsAndKeepsTooCostlyOnesAsPoison(t *testing.T) {
 
 func TestAnEmitterIsReplacedWhileEventsArrive(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c, oldHook, newHook := g.client(), startReceiver(t), startReceiver(t)
 	release := oldHook.hold()
 	putOrders(t, c, "", webhookEmitter("old", oldHook.url(), ""))
 	w := startWriters(t, "orders", g.addresses(), 1, 1)
-	w.waitAcks(20, time.Minute)
+	w.waitAcks(20)
 	successor := webhookEmitter("new", newHook.url(), "")
 	_, err := c.PutChannel(t.Context(), "orders", channelSpec("orders", "", successor), client.PutOptions{})
 	require.ErrorContains(t, err, "draining: true")
@@ -107,7 +107,7 @@ func TestAnEmitterIsReplacedWhileEventsArrive(t *testing.T) {
 	require.Zero(t, waitRow(t, c, "old", func(r apitype.LedgerRow) bool { return r.Removed }).Discarded)
 	putOrders(t, c, "", successor)
 	acked := w.halt()
-	waitDelivered(t, c, "orders", time.Minute)
+	waitDelivered(t, c, "orders")
 	atOld, atNew := oldHook.takenIDs(t), newHook.takenIDs(t)
 	for id := range acked {
 		require.NotEqual(t, atOld[id], atNew[id], "exactly one destination gets %s", id)
@@ -131,7 +131,7 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 		}
 		putOrders(t, c, "", emitters...)
 		if round == 2 {
-			g.leader().kill() // its emitters decide the next events only after the next change
+			g.leader().Kill() // its emitters decide the next events only after the next change
 		}
 		sendByID(t, c, "orders", batch("w", 600*round, 600))
 		for n := 600 * round; n < 600*(round+1); n++ {
@@ -139,7 +139,7 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 		}
 		waitRow(t, c, "e0", func(r apitype.LedgerRow) bool { return r.Owner != "" })
 	}
-	waitDelivered(t, c, "orders", time.Minute)
+	waitDelivered(t, c, "orders")
 	for i, hook := range hooks {
 		require.Equal(t, want[i], hook.takenIDs(t), "emitter %d", i)
 	}
@@ -147,7 +147,7 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 
 func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 	systems.Only(t)
-	g := startGroup(t, options{nodes: 1, single: true, segmentBytes: "1MiB", snapshotBytes: "1MiB", trailing: 16})
+	g := startGroup(t, options{Size: 1, Single: true, SegmentBytes: "1MiB", SnapshotBytes: "1MiB", TrailingEntries: 16})
 	c, node, hooks := g.client(), g.nodes[0], []*receiver{startReceiver(t), startReceiver(t)}
 	var emitters []string
 	for i, hook := range hooks {
@@ -157,20 +157,20 @@ func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 	}
 	putOrders(t, c, `"retention":{"keep":"0s"}`, emitters...)
 	sent := 0
-	eventually(t, 90*time.Second, "the log is a quarter of the events", func() error {
+	wait.For(t, "the log is a quarter of the events", func() error {
 		sendByID(t, c, "orders", noisyBatch(sent, 100, 4<<10))
 		sent += 100
-		if size := dirSize(t, filepath.Join(node.dir, "wal")); size > int64(sent<<10) {
+		if size := dirSize(t, filepath.Join(node.DataDir, "wal")); size > int64(sent<<10) {
 			return fmt.Errorf("%d bytes of log for %d events", size, sent)
 		}
 		return nil
 	})
-	node.kill() // the next owner has no event in memory
-	node.start()
+	node.Kill() // the next owner has no event in memory
+	node.Start()
 	for _, hook := range hooks {
 		hook.respondWith(200)
 	}
-	waitDelivered(t, c, "orders", time.Minute)
+	waitDelivered(t, c, "orders")
 	for _, hook := range hooks {
 		require.Len(t, hook.takenIDs(t), sent/100)
 	}

@@ -17,6 +17,7 @@ import (
 	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
 )
 
 // startHandlers runs testdata/handlers/server.mjs, and returns its URL.
@@ -36,7 +37,7 @@ func startHandlers(t *testing.T, tolerance time.Duration, env ...string) string 
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
-			t.Logf("--- log of the handlers\n%s", tailOf(log, 4000))
+			t.Logf("--- log of the handlers\n%s", testcluster.Tail(log, 4000))
 		}
 	})
 	address := fmt.Sprint("127.0.0.1:", port)
@@ -62,7 +63,7 @@ func TestUnchangedHandlersOfGitHubAndStripeAcceptAFirstAttemptAndALateReplay(t *
 		stripeBody   = "{\n  \"id\": \"evt_1\",\n  \"object\": \"event\",\n  \"type\": \"invoice.paid\",\n  \"rate\": 1.10\n}"
 	)
 	handlers := startHandlers(t, tolerance, "GITHUB_SECRET="+githubSecret, "STRIPE_SECRET="+stripeSecret)
-	g := startGroup(t, options{nodes: 1, single: true, env: []string{
+	g := startGroup(t, options{Size: 1, Single: true, Env: []string{
 		"PENSTOCK_SECRET_github=" + githubSecret, "PENSTOCK_SECRET_stripe=" + stripeSecret, "PENSTOCK_SECRET_NEXT=whsec_next",
 	}})
 	c := g.client()
@@ -100,13 +101,13 @@ func TestUnchangedHandlersOfGitHubAndStripeAcceptAFirstAttemptAndALateReplay(t *
 		"Content-Type": {"application/json"}, "X-Github-Delivery": {"d-1"}, "X-Github-Event": {"issues"},
 		"X-Hub-Signature-256": {"sha256=" + hexHMAC(githubSecret, githubBody)},
 	}
-	channels := "http://" + g.nodes[0].http + "/v1/channels/"
+	channels := "http://" + g.nodes[0].HTTP + "/v1/channels/"
 	status, response := call("POST", channels+"github/inbound", githubBody, fromGitHub)
 	require.Equal(t, 200, status, response)
 	status, response = call("POST", channels+"stripe/inbound", stripeBody, fromStripe)
 	require.Equal(t, 200, status, response)
-	waitDelivered(t, c, "github", time.Minute)
-	waitDelivered(t, c, "stripe", time.Minute)
+	waitDelivered(t, c, "github")
+	waitDelivered(t, c, "stripe")
 	requireHandled(1)
 
 	time.Sleep(tolerance + time.Second) // the verifier has its own clock; the first attempt's signature expires too

@@ -13,6 +13,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/specfile"
+	"penstock/internal/testkit/wait"
 )
 
 func TestAnOperatorFindsAFailedEventAndEditsItsChannelThroughTheClient(t *testing.T) {
@@ -21,7 +22,7 @@ func TestAnOperatorFindsAFailedEventAndEditsItsChannelThroughTheClient(t *testin
 		http.Error(w, "currency is required", http.StatusUnprocessableEntity)
 	}))
 	defer destination.Close()
-	g, _ := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)
+	g, _ := startGuarded(t, options{Size: 1, Single: true}, oneOfEach)
 	c, ctx := g.client(), t.Context()
 	me, err := c.WhoAmI(ctx)
 	require.NoError(t, err)
@@ -42,7 +43,7 @@ func TestAnOperatorFindsAFailedEventAndEditsItsChannelThroughTheClient(t *testin
 	require.Equal(t, []string{"w-1", "w-0"}, []string{found[0].ID, found[1].ID})
 
 	var e apitype.Event
-	eventually(t, 20*time.Second, "a dead letter with its failure", func() (err error) {
+	wait.For(t, "a dead letter with its failure", func() (err error) {
 		if e, err = c.EventAt(ctx, "orders", found[1].Position, time.Second); err == nil && (e.Deliveries[0].State != "dead" || e.Deliveries[0].Failures == nil) {
 			err = fmt.Errorf("%+v", e.Deliveries[0])
 		}

@@ -7,13 +7,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // failsWith sends one event through a new webhook and waits until an attempt has failed for the given reason.
@@ -26,7 +26,7 @@ func failsWith(t *testing.T, c *client.Client, channel, url, header, reason stri
 	event := fmt.Appendf(nil, `{"specversion":"1.0","id":%q,"source":"/s","type":"t"}`, channel)
 	_, err = c.Send(t.Context(), channel, event, "application/cloudevents+json", client.SendOptions{})
 	require.NoError(t, err)
-	eventually(t, time.Minute, reason, func() error {
+	wait.For(t, reason, func() error {
 		x, err := c.Explain(t.Context(), channel, client.ExplainOptions{})
 		if err == nil && !strings.Contains(fmt.Sprint(x), reason) {
 			err = fmt.Errorf("%+v", x)
@@ -40,22 +40,22 @@ func TestAnAdminGetsOnlyTheSecretsThatTheNodeAllows(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte("hush"), 0o600))
-	g, hook := startGroup(t, options{nodes: 1, single: true}), startReceiver(t)
+	g, hook := startGroup(t, options{Size: 1, Single: true}), startReceiver(t)
 	c := g.client()
 	failsWith(t, c, "file", hook.url(), "${file:"+file+"}", "emitters.secret_dirs")
 	failsWith(t, c, "env", hook.url(), "${env:PATH}", "emitters.secret_env")
 	require.Zero(t, hook.count())
 
-	g.opts.more = "emitters: {secret_dirs: [" + filepath.Dir(file) + "]}\n"
-	g.nodes[0].writeConfig(nil)
-	g.nodes[0].signal(syscall.SIGHUP)
-	waitDelivered(t, c, "file", time.Minute)
+	g.cluster.Settings = "emitters: {secret_dirs: [" + filepath.Dir(file) + "]}\n"
+	g.nodes[0].WriteConfig(nil)
+	g.nodes[0].Signal(syscall.SIGHUP)
+	waitDelivered(t, c, "file")
 }
 
 func TestASpecCannotOverrideTheNodesDenyPrivate(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g, hook := startGroup(t, options{nodes: 1, single: true, more: "emitters: {deny_private: true}\n"}), startReceiver(t)
+	g, hook := startGroup(t, options{Size: 1, Single: true, Settings: "emitters: {deny_private: true}\n"}), startReceiver(t)
 	failsWith(t, g.client(), "private", hook.url(), "x", "deny_private is set")
 	require.Zero(t, hook.count())
 }
@@ -65,7 +65,7 @@ func TestEveryNameInTheDataDirectoryIsReserved(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
-	entries, err := os.ReadDir(g.nodes[0].dir)
+	entries, err := os.ReadDir(g.nodes[0].DataDir)
 	require.NoError(t, err)
 	require.NotEmpty(t, entries)
 	for _, e := range entries {

@@ -14,6 +14,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/wait"
 )
 
 func cloudEvents(members ...string) []byte {
@@ -35,7 +36,7 @@ func lettersOf(t *testing.T, c *client.Client, emitter string, n uint64) []apity
 // replayed retries a replay while its emitter starts, and returns the statuses.
 func replayed(t *testing.T, c *client.Client, r apitype.ActionRequest) (result apitype.ActionResult) {
 	t.Helper()
-	eventually(t, 30*time.Second, "the emitter takes a replay", func() (err error) {
+	wait.For(t, "the emitter takes a replay", func() (err error) {
 		if result, err = c.Replay(t.Context(), r); err == nil && result.Counts["failed"] > 0 {
 			err = fmt.Errorf("%+v", result)
 		}
@@ -46,7 +47,7 @@ func replayed(t *testing.T, c *client.Client, r apitype.ActionRequest) (result a
 
 func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 	t.Parallel()
-	c, acme, globex, pings := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t), startReceiver(t), startReceiver(t)
+	c, acme, globex, pings := startGroup(t, options{Size: 1, Single: true}).client(), startReceiver(t), startReceiver(t), startReceiver(t)
 	putOrders(t, c, `"schemas":{"urn:v1":{"required":["n"]}},"on_invalid":"poison"`,
 		webhookEmitter("acme", acme.url(), `"filter":"data.tenant == 'acme'"`),
 		webhookEmitter("globex", globex.url(), `"filter":"data.tenant == 'globex'","batch":{"events":10}`),
@@ -70,7 +71,7 @@ func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 
 func TestAnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
 	t.Parallel()
-	c, broken, other := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t), startReceiver(t)
+	c, broken, other := startGroup(t, options{Size: 1, Single: true}).client(), startReceiver(t), startReceiver(t)
 	broken.respondWith(400)
 	all := webhookEmitter("all", broken.url(), `"batch":{"events":2}`)
 	putOrders(t, c, "", all)
@@ -90,7 +91,7 @@ func TestAnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
 
 func TestAFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c, hook, plain := g.client(), startReceiver(t), startReceiver(t)
 	apply := func(filter string) {
 		putOrders(t, c, "", webhookEmitter("big", hook.url(), `"batch":{"events":10},"filter":"`+filter+`"`), webhookEmitter("all", plain.url(), ""))
@@ -117,17 +118,17 @@ func TestAFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 
 func TestJSONInBase64HasFields(t *testing.T) {
 	t.Parallel()
-	c, hook := startGroup(t, options{nodes: 1, single: true}).client(), startReceiver(t)
+	c, hook := startGroup(t, options{Size: 1, Single: true}).client(), startReceiver(t)
 	putOrders(t, c, `"schema":{"required":["n"]},"key_from":["/n"]`, webhookEmitter("a", hook.url(), `"filter":"data.n == 1"`))
 	_, err := c.Send(t.Context(), "orders", cloudEvents(`"id":"a","datacontenttype":"application/json","data_base64":"eyJuIjoxfQ=="`), batchType, client.SendOptions{})
 	require.NoError(t, err)
-	require.EqualValues(t, 1, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, 1, waitDelivered(t, c, "orders").Emitters[0].Delivered)
 	require.Equal(t, "1", hook.all()[0].header.Get("Ce-Partitionkey"))
 }
 
 func TestEverythingSeesTheFieldsOfAForm(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_SECRET_IN=secret"}})
+	g := startGroup(t, options{Size: 1, Single: true, Env: []string{"PENSTOCK_SECRET_IN=secret"}})
 	c, hook := g.client(), startReceiver(t)
 	putOrders(t, c, `"inbound":{"scheme":"slack","secrets":["${env:PENSTOCK_SECRET_IN}"]},"schema":{"required":["actions"]},"key_from":["/trigger_id"]`,
 		webhookEmitter("a", hook.url(), `"filter":"data.actions[0].action_id == 'approve'"`))
@@ -135,12 +136,12 @@ func TestEverythingSeesTheFieldsOfAForm(t *testing.T) {
 		body := "payload=" + url.QueryEscape(fmt.Sprintf(`{"type":"block_actions","trigger_id":"t%d","actions":[{"action_id":"approve"}]}`, i))
 		now, mac := fmt.Sprint(time.Now().Unix()), hmac.New(sha256.New, []byte("secret"))
 		mac.Write([]byte("v0:" + now + ":" + body))
-		req, err := http.NewRequest(http.MethodPost, "http://"+g.nodes[0].http+"/v1/channels/orders/inbound", strings.NewReader(body))
+		req, err := http.NewRequest(http.MethodPost, "http://"+g.nodes[0].HTTP+"/v1/channels/orders/inbound", strings.NewReader(body))
 		require.NoError(t, err)
 		req.Header = http.Header{"Content-Type": {contentType}, "X-Slack-Request-Timestamp": {now}, "X-Slack-Signature": {fmt.Sprintf("v0=%x", mac.Sum(nil))}}
 		status, response := roundTrip(t, req)
 		require.Equal(t, 200, status, response)
 	}
-	require.EqualValues(t, 2, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
+	require.EqualValues(t, 2, waitDelivered(t, c, "orders").Emitters[0].Delivered)
 	require.Contains(t, []string{"t0", "t1"}, hook.all()[0].header.Get("Ce-Partitionkey"))
 }

@@ -21,6 +21,7 @@ import (
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/testcluster"
 )
 
 // tokenServer is the URL of oidc-provider; see testdata/token-server.mjs.
@@ -34,7 +35,7 @@ func startTokenServer(t *testing.T, life time.Duration) tokenServer {
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
-			t.Logf("--- log of oidc-provider\n%s", tailOf(log, 4000))
+			t.Logf("--- log of oidc-provider\n%s", testcluster.Tail(log, 4000))
 		}
 	})
 	waitListening(t, launch.Addr(port))
@@ -114,7 +115,7 @@ func TestOAuth2LosesNothingWhenTheOwnerDiesATokenIsRevokedAndTheSecretRotates(t 
 		require.NoError(t, os.Rename(secretFile+".new", secretFile))
 	}
 	install(firstSecret)
-	g := startGroup(t, options{more: fmt.Sprintf("emitters: {secret_dirs: [%q]}\n", dir)})
+	g := startGroup(t, options{Settings: fmt.Sprintf("emitters: {secret_dirs: [%q]}\n", dir)})
 	c := g.client()
 	g.run(0, channelFile(channelSpec("orders", "", fmt.Sprintf(`{"name":"crm","kind":"webhook","retry":{"backoff":{"max":"2s"}},"webhook":{"url":%q,
 		"oauth2":{"token_url":"%s/token","client_id":"penstock","client_secret":"${file:%s}","scopes":["events.write"]}}}`, web.URL, server, secretFile))),
@@ -128,13 +129,13 @@ func TestOAuth2LosesNothingWhenTheOwnerDiesATokenIsRevokedAndTheSecretRotates(t 
 		}
 	}
 	sendFor(life)
-	waitDelivered(t, c, "orders", time.Minute)
+	waitDelivered(t, c, "orders")
 	passed, _ := g.run(0, "", "emitter", "test", "orders/crm")
 	require.Regexp(t, `sign-in: +passed\nresult: +the destination responded with 200`, passed)
 
 	// A token that has just appeared is the emitter's, and is not yet due for renewal.
 	sendFor(time.Second / 2)
-	waitDelivered(t, c, "orders", time.Minute)
+	waitDelivered(t, c, "orders")
 	for known := api.latestToken(); api.latestToken() == known; {
 		sendFor(time.Millisecond)
 	}
@@ -146,11 +147,11 @@ func TestOAuth2LosesNothingWhenTheOwnerDiesATokenIsRevokedAndTheSecretRotates(t 
 	owners, err := ownersOf(g, "orders")
 	require.NoError(t, err)
 	owner := g.byID(owners[0])
-	owner.kill()
+	owner.Kill()
 	sendFor(life)
-	owner.start()
-	owner.waitReady(time.Minute)
-	waitDelivered(t, c, "orders", time.Minute)
+	owner.Start()
+	owner.WaitReady()
+	waitDelivered(t, c, "orders")
 
 	// The nodes get the new secret later than the server, so their last token expires.
 	_, err = server.post("/rotate", "", "", secondSecret)
@@ -161,7 +162,7 @@ func TestOAuth2LosesNothingWhenTheOwnerDiesATokenIsRevokedAndTheSecretRotates(t 
 	install(secondSecret)
 	sendFor(time.Second)
 
-	ledger := waitDelivered(t, c, "orders", time.Minute)
+	ledger := waitDelivered(t, c, "orders")
 	checkBalanced(t, ledger)
 	require.EqualValues(t, sent, ledger.Emitters[0].Delivered)
 	require.Zero(t, ledger.Emitters[0].Dead)
@@ -174,7 +175,7 @@ func TestOAuth2LosesNothingWhenTheOwnerDiesATokenIsRevokedAndTheSecretRotates(t 
 
 	shown, _ := g.run(0, "", "emitter", "show", "orders/crm", "-o", "json")
 	for _, p := range g.nodes {
-		shown += tailOf(p.logTo, 1<<30)
+		shown += testcluster.Tail(p.Log, 1<<30)
 	}
 	api.mu.Lock()
 	defer api.mu.Unlock()
@@ -207,7 +208,7 @@ func TestAnS3ServerAcceptsSignatureV4AndRejectsAWrongKey(t *testing.T) {
 	})
 	keyFile := filepath.Join(dir, "key")
 	require.NoError(t, os.WriteFile(keyFile, []byte("a wrong key"), 0o600))
-	g := startGroup(t, options{nodes: 1, single: true, more: fmt.Sprintf("emitters: {secret_dirs: [%q]}\n", dir)})
+	g := startGroup(t, options{Size: 1, Single: true, Settings: fmt.Sprintf("emitters: {secret_dirs: [%q]}\n", dir)})
 	emitter := func(name, webhook, more string) string {
 		return fmt.Sprintf(`{"name":%q,"kind":"webhook",%s"webhook":{"url":"%s/%s/%[1]s%%20a+b?note=50%%25%%20off","method":"PUT","mode":"plain",%[5]s
 			"aws":{"service":"s3","region":"us-east-1","access_key_id":"test","secret_access_key":"${file:%[6]s}"}}}`,
@@ -232,7 +233,7 @@ func TestAnS3ServerAcceptsSignatureV4AndRejectsAWrongKey(t *testing.T) {
 		want["/events/each a+b/"+name+"?50% off"] = data
 	}
 	sendByID(t, g.client(), "files", []byte("["+strings.Join(events, ",")+"]"))
-	for _, e := range waitDelivered(t, g.client(), "files", 20*time.Second).Emitters {
+	for _, e := range waitDelivered(t, g.client(), "files").Emitters {
 		require.EqualValues(t, len(events), e.Delivered)
 	}
 	mu.Lock()

@@ -12,6 +12,8 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // counting is a cluster whose channel "numbers" has the source counter.
@@ -21,7 +23,7 @@ type counting struct {
 }
 
 func startCounting(t *testing.T, opts options) counting {
-	opts.env = append(opts.env, counterEnv(t)...)
+	opts.Env = append(opts.Env, counterEnv(t)...)
 	return declareCounting(t, startGroup(t, opts))
 }
 
@@ -29,7 +31,7 @@ func declareCounting(t *testing.T, g *group) counting {
 	upstream := t.TempDir()
 	c := counting{g, upstream}
 	spec := channelSpec("numbers", `"key_from":["/k"],`+counterSource(upstream), fileEmitter("out", "out", ""))
-	eventually(t, time.Minute, "the channel", func() error {
+	wait.For(t, "the channel", func() error {
 		_, err := c.client().PutChannel(t.Context(), "numbers", spec, client.PutOptions{})
 		return err
 	})
@@ -38,7 +40,7 @@ func declareCounting(t *testing.T, g *group) counting {
 
 func (c counting) await(what string, done func(apitype.Source) bool) (s apitype.Source) {
 	api := c.client()
-	eventually(c.t, time.Minute, what, func() error {
+	wait.For(c.t, what, func() error {
 		all, err := api.Sources(c.t.Context(), "numbers")
 		if err != nil || !done(all[0]) {
 			return fmt.Errorf("sources %+v, error %v", all, err)
@@ -71,7 +73,7 @@ func (c counting) verify() []stored {
 
 func TestSourceStartsAtGivenOffsetsKeepsPoisonAndCleansUp(t *testing.T) {
 	t.Parallel()
-	c := startCounting(t, options{nodes: 1, single: true})
+	c := startCounting(t, options{Size: 1, Single: true})
 	c.flowing()
 	c.await("the gauge", func(s apitype.Source) bool { return len(s.Gauges) > 0 })
 	shown, _ := c.run(0, "", "channel", "show", "numbers")
@@ -82,7 +84,7 @@ func TestSourceStartsAtGivenOffsetsKeepsPoisonAndCleansUp(t *testing.T) {
 
 	c.run(0, "", "source", "resume", "numbers/in")
 	c.run(0, "", "channel", "delete", "numbers", "--discard")
-	eventually(t, time.Minute, "the end of the cleanup", func() error {
+	wait.For(t, "the end of the cleanup", func() error {
 		if all, err := c.client().Sources(t.Context(), "numbers"); err == nil {
 			return fmt.Errorf("sources %+v", all)
 		}
@@ -101,23 +103,23 @@ func TestSourceLosesAndDuplicatesNothingWhenPluginOwnerAndLeaderAreKilled(t *tes
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	without := func(p *process, stop func(*process)) {
 		stop(p)
-		c.await("another owner", func(s apitype.Source) bool { return s.Owner != p.id })
+		c.await("another owner", func(s apitype.Source) bool { return s.Owner != p.ID })
 		c.flowing()
-		p.start()
-		p.waitReady(time.Minute)
+		p.Start()
+		p.WaitReady()
 	}
-	without(c.byID(c.flowing().Owner), (*process).kill)
-	without(c.leader(), (*process).kill)
+	without(c.byID(c.flowing().Owner), (*process).Kill)
+	without(c.leader(), (*process).Kill)
 	without(c.byID(c.flowing().Owner), func(p *process) {
-		require.Zero(t, p.term(time.Minute))
-		require.Contains(t, tailOf(p.logTo, 16<<10), "handed over")
+		require.Zero(t, p.Terminate())
+		require.Contains(t, testcluster.Tail(p.Log, 16<<10), "handed over")
 	})
 
 	frozen := c.byID(c.flowing().Owner) // it wakes up with a batch of its old epoch
-	frozen.signal(syscall.SIGSTOP)
+	frozen.Signal(syscall.SIGSTOP)
 	pid = numberIn(c.upstream, "pid")
 	require.Eventually(t, func() bool { return numberIn(c.upstream, "pid") != pid }, time.Minute, 50*time.Millisecond)
-	frozen.signal(syscall.SIGCONT)
+	frozen.Signal(syscall.SIGCONT)
 	c.flowing()
 	c.verify()
 }
@@ -125,12 +127,12 @@ func TestSourceLosesAndDuplicatesNothingWhenPluginOwnerAndLeaderAreKilled(t *tes
 func TestSourceRunsAndReportsThroughEveryNodeWithTokens(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g, k := startGuarded(t, options{env: counterEnv(t)}, oneOfEach)
+	g, k := startGuarded(t, options{Env: counterEnv(t)}, oneOfEach)
 	c := declareCounting(t, g)
 	c.flowing()
 	for _, p := range g.nodes {
-		eventually(t, time.Minute, "the owner's report through "+p.id, func() error {
-			all, err := p.clientAs(k.tokens["viewer"]).Sources(t.Context(), "numbers")
+		wait.For(t, "the owner's report through "+p.ID, func() error {
+			all, err := p.ClientAs(k.tokens["viewer"]).Sources(t.Context(), "numbers")
 			if err != nil || all[0].State != "running" {
 				return fmt.Errorf("sources %+v, error %v", all, err)
 			}

@@ -15,6 +15,8 @@ import (
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // The leader gets SIGKILL under load. Every acknowledged event is stored once, and all nodes have the same events and
@@ -25,29 +27,29 @@ func TestLeaderKilledFiveTimes(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", `"batch":{"events":100,"bytes":"1MiB","linger":"100ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
-	w.waitAcks(200, 10*time.Second)
+	w.waitAcks(200)
 	var took []time.Duration
 	for range 5 {
 		leader := g.leader()
-		leader.kill()
+		leader.Kill()
 		killed := time.Now()
-		eventually(t, 3*time.Second, "an ack by a new leader", func() error {
+		wait.For(t, "an ack by a new leader", func() error {
 			if w.lastAck.Load() > killed.UnixNano()+int64(20*time.Millisecond) {
 				return nil
 			}
 			return context.DeadlineExceeded
 		})
 		took = append(took, time.Unix(0, w.lastAck.Load()).Sub(killed).Round(time.Millisecond))
-		leader.start()
+		leader.Start()
 		restarted := time.Now()
-		leader.waitReady(20 * time.Second)
-		t.Logf("killed leader %s ready again after %s", leader.id, time.Since(restarted).Round(time.Millisecond))
-		w.waitAcks(100, 10*time.Second)
+		leader.WaitReady()
+		t.Logf("killed leader %s ready again after %s", leader.ID, time.Since(restarted).Round(time.Millisecond))
+		w.waitAcks(100)
 	}
 	t.Logf("from kill to next ack: %v (median %v)", took, median(took))
 	acked := w.halt()
 	halted := time.Now()
-	waitDelivered(t, c, "load", 40*time.Second)
+	waitDelivered(t, c, "load")
 	t.Logf("all delivered %s after the last event", time.Since(halted).Round(time.Millisecond))
 	stored := checkStored(t, g, "load", acked)
 	ids := deliveredFiles(t, g, "out")
@@ -70,23 +72,23 @@ func TestAllKilledAtOnce(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
 	for range 2 {
-		w.waitAcks(300, 20*time.Second)
+		w.waitAcks(300)
 		for _, p := range g.nodes {
-			p.signal(syscall.SIGKILL)
+			p.Signal(syscall.SIGKILL)
 		}
 		for _, p := range g.nodes {
-			p.exit(5 * time.Second)
+			p.WaitExit()
 		}
 		for _, p := range g.nodes {
-			p.start()
+			p.Start()
 		}
 		for _, p := range g.nodes {
-			p.waitReady(20 * time.Second)
+			p.WaitReady()
 		}
 	}
-	w.waitAcks(100, 20*time.Second)
+	w.waitAcks(100)
 	acked := w.halt()
-	waitDelivered(t, c, "load", 40*time.Second)
+	waitDelivered(t, c, "load")
 	stored := checkStored(t, g, "load", acked)
 	require.Len(t, deliveredFiles(t, g, "out"), len(stored))
 }
@@ -100,7 +102,7 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 	survivor := g.leader()
 	for _, p := range g.nodes {
 		if p != survivor {
-			p.kill()
+			p.Kill()
 		}
 	}
 	for i := range 5 {
@@ -109,7 +111,7 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 		require.Contains(t, []int{503, 504}, status, "no quorum, no 2xx: %s", response)
 		require.Less(t, time.Since(start), 4*time.Second, "a response within the deadline")
 	}
-	require.Error(t, survivor.client().Ready(context.Background()), "not ready without a quorum")
+	require.Error(t, survivor.Client().Ready(context.Background()), "not ready without a quorum")
 }
 
 // Two of three disks wiped and all restarted must never form a fresh cluster.
@@ -121,23 +123,23 @@ func TestWipedMajorityIsRejected(t *testing.T) {
 	require.NoError(t, err)
 	_, err = c.Send(context.Background(), "kept", batch("kept", 0, 10), batchType, client.SendOptions{})
 	require.NoError(t, err)
-	before, err := g.nodes[0].client().Cluster(context.Background())
+	before, err := g.nodes[0].Client().Cluster(context.Background())
 	require.NoError(t, err)
 	for _, p := range g.nodes {
-		p.kill()
+		p.Kill()
 	}
 	for _, p := range g.nodes[1:] {
-		require.NoError(t, os.RemoveAll(p.dir))
+		require.NoError(t, os.RemoveAll(p.DataDir))
 	}
 	for _, p := range g.nodes {
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes[1:] {
-		require.Equal(t, 11, p.exit(15*time.Second), "a wiped node is rejected: %s", tailOf(p.logTo, 2000))
-		require.Contains(t, tailOf(p.logTo, 4000), "wiped")
+		require.Equal(t, 11, p.WaitExit(), "a wiped node is rejected: %s", testcluster.Tail(p.Log, 2000))
+		require.Contains(t, testcluster.Tail(p.Log, 4000), "wiped")
 	}
-	require.Error(t, g.nodes[0].client().Ready(context.Background()))
-	after, err := g.nodes[0].client().Cluster(context.Background())
+	require.Error(t, g.nodes[0].Client().Ready(context.Background()))
+	after, err := g.nodes[0].Client().Cluster(context.Background())
 	require.NoError(t, err)
 	require.Equal(t, before.ClusterID, after.ClusterID)
 	require.Empty(t, after.Leader)
@@ -157,7 +159,7 @@ func TestKilledSourceResumes(t *testing.T) {
 	for range 4 {
 		cmd := command(args...)
 		require.NoError(t, cmd.Start())
-		eventually(t, 20*time.Second, "some lines committed", func() error {
+		wait.For(t, "some lines committed", func() error {
 			return atLeastAccepted(c, "lines", uint64((interrupted+1)*5000))
 		})
 		if cmd.Process.Kill() == nil {
@@ -184,19 +186,19 @@ func TestKilledSourceResumes(t *testing.T) {
 func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "one", channelSpec("one", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "one", g.addresses(), 2, 5)
 	for range 3 {
-		w.waitAcks(100, 10*time.Second)
-		g.nodes[0].kill()
-		g.nodes[0].start()
-		g.nodes[0].waitReady(10 * time.Second)
+		w.waitAcks(100)
+		g.nodes[0].Kill()
+		g.nodes[0].Start()
+		g.nodes[0].WaitReady()
 	}
 	acked := w.halt()
-	waitDelivered(t, c, "one", 20*time.Second)
+	waitDelivered(t, c, "one")
 	stored := checkStored(t, g, "one", acked)
 	require.Len(t, deliveredFiles(t, g, "out"), len(stored))
 }
@@ -205,7 +207,7 @@ func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
 func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{drain: "3s"})
+	g := startGroup(t, options{Drain: "3s"})
 	c := g.client()
 	hook := startReceiver(t)
 	release := hook.hold()
@@ -214,12 +216,12 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	require.NoError(t, err)
 	waitOwned(t, c, "drained")
 	w := startWriters(t, "drained", g.addresses(), 4, 5)
-	w.waitAcks(200, 10*time.Second)
+	w.waitAcks(200)
 	l, err := c.Ledger(context.Background(), "drained")
 	require.NoError(t, err)
 	owner := g.byID(l.Emitters[0].Owner)
 	require.NotNil(t, owner)
-	eventually(t, 5*time.Second, "an attempt under way", func() error {
+	wait.For(t, "an attempt under way", func() error {
 		if hook.count() == 0 {
 			return errors.New("none")
 		}
@@ -228,24 +230,24 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	// The quorum is lost during attempts that then succeed. So the owner has outcomes that it cannot commit.
 	for _, p := range g.nodes {
 		if p != owner {
-			p.signal(syscall.SIGSTOP)
+			p.Signal(syscall.SIGSTOP)
 		}
 	}
 	release()
 	time.Sleep(100 * time.Millisecond) // the responses arrive; the owner's lease still runs
-	require.Equal(t, 14, owner.term(8*time.Second), "%s", tailOf(owner.logTo, 3000))
-	require.NoFileExists(t, owner.dir+"/clean-stop")
+	require.Equal(t, 14, owner.Terminate(), "%s", testcluster.Tail(owner.Log, 3000))
+	require.NoFileExists(t, owner.DataDir+"/clean-stop")
 	for _, p := range g.nodes {
 		if p != owner {
-			p.signal(syscall.SIGCONT)
+			p.Signal(syscall.SIGCONT)
 		}
 	}
-	owner.start()
-	owner.waitReady(20 * time.Second)
-	require.Contains(t, tailOf(owner.logTo, 20000), `"unclean":true`)
-	w.waitAcks(50, 10*time.Second)
+	owner.Start()
+	owner.WaitReady()
+	require.Contains(t, testcluster.Tail(owner.Log, 20000), `"unclean":true`)
+	w.waitAcks(50)
 	acked := w.halt()
-	waitDelivered(t, c, "drained", 30*time.Second)
+	waitDelivered(t, c, "drained")
 	checkStored(t, g, "drained", acked)
 }
 
@@ -257,17 +259,17 @@ func TestCleanStopLeavesItsMarker(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "clean", channelSpec("clean", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "clean", g.addresses(), 2, 5)
-	w.waitAcks(100, 10*time.Second)
+	w.waitAcks(100)
 	leader := g.leader()
-	require.Equal(t, 0, leader.term(12*time.Second), "%s", tailOf(leader.logTo, 3000))
-	require.FileExists(t, leader.dir+"/clean-stop")
-	w.waitAcks(50, 5*time.Second)
-	leader.start()
-	leader.waitReady(20 * time.Second)
-	require.Contains(t, tailOf(leader.logTo, 20000), `"unclean":false`)
-	require.NoFileExists(t, leader.dir+"/clean-stop")
+	require.Equal(t, 0, leader.Terminate(), "%s", testcluster.Tail(leader.Log, 3000))
+	require.FileExists(t, leader.DataDir+"/clean-stop")
+	w.waitAcks(50)
+	leader.Start()
+	leader.WaitReady()
+	require.Contains(t, testcluster.Tail(leader.Log, 20000), `"unclean":false`)
+	require.NoFileExists(t, leader.DataDir+"/clean-stop")
 	acked := w.halt()
-	waitDelivered(t, c, "clean", 30*time.Second)
+	waitDelivered(t, c, "clean")
 	checkStored(t, g, "clean", acked)
 }
 
@@ -277,7 +279,7 @@ func TestCleanStopLeavesItsMarker(t *testing.T) {
 func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
+	g := startGroup(t, options{Size: 1, Single: true})
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "files", channelSpec("files", "", fileEmitter("files", "out", `"start":"earliest","batch":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
@@ -285,19 +287,19 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	w := startWriters(t, "files", g.addresses(), 8, 5)
 	before := map[string]int64{}
 	for range scale(t, 10, 4) {
-		w.waitAcks(12_000, 30*time.Second)
-		g.nodes[0].kill()
+		w.waitAcks(12_000)
+		g.nodes[0].Kill()
 		for name, size := range fileSizes(t, g.nodes[0], "out") {
 			if old, ok := before[name]; ok {
 				require.Equal(t, old, size, "%s keeps its bytes", name)
 			}
 			before[name] = size
 		}
-		g.nodes[0].start()
-		g.nodes[0].waitReady(10 * time.Second)
+		g.nodes[0].Start()
+		g.nodes[0].WaitReady()
 	}
 	acked := w.halt()
-	waitDelivered(t, c, "files", 30*time.Second)
+	waitDelivered(t, c, "files")
 	after := fileSizes(t, g.nodes[0], "out")
 	for name, size := range before {
 		require.Equal(t, size, after[name], "%s keeps its bytes", name)
@@ -315,7 +317,7 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 
 func fileSizes(t *testing.T, p *process, dir string) map[string]int64 {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(p.dir, dir, "*.ndjson"))
+	paths, err := filepath.Glob(filepath.Join(p.DataDir, dir, "*.ndjson"))
 	require.NoError(t, err)
 	sizes := map[string]int64{}
 	for _, path := range paths {

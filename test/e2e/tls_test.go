@@ -18,6 +18,7 @@ import (
 	"penstock/client"
 	"penstock/internal/certs"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
 )
 
 // newPKI creates a CA with certificates for three nodes and one client, as a user would.
@@ -54,14 +55,14 @@ func concatFiles(t *testing.T, to string, from ...string) {
 // untilLogged makes a change and waits until each node has logged one more line with the text.
 func untilLogged(g *group, text string, change func()) {
 	g.t.Helper()
-	count := func(p *process) int { return strings.Count(tailOf(p.logTo, 1<<30), text) }
+	count := func(p *process) int { return strings.Count(testcluster.Tail(p.Log, 1<<30), text) }
 	before := map[*process]int{}
 	for _, p := range g.nodes {
 		before[p] = count(p)
 	}
 	change()
 	for _, p := range g.nodes {
-		require.Eventually(g.t, func() bool { return count(p) > before[p] }, time.Minute, 50*time.Millisecond, "%s: %s", p.id, text)
+		require.Eventually(g.t, func() bool { return count(p) > before[p] }, time.Minute, 50*time.Millisecond, "%s: %s", p.ID, text)
 	}
 }
 
@@ -84,17 +85,17 @@ func startTLSLoad(g *group, mayDuplicate func(error) bool) *tlsLoad {
 	l := &tlsLoad{g: g, halt: func() { stopped.Store(true); wg.Wait() }}
 	g.t.Cleanup(l.halt)
 	for i, p := range g.nodes {
-		l.clients[i].Store(p.client())
+		l.clients[i].Store(p.Client())
 		wg.Go(func() {
 			for !stopped.Load() {
-				body := batch(p.id, 10*int(l.batches[i].Load()), 10)
+				body := batch(p.ID, 10*int(l.batches[i].Load()), 10)
 				switch _, err := l.clients[i].Load().Send(g.t.Context(), "orders", body, batchType, client.SendOptions{}); {
 				case err == nil:
 					l.batches[i].Add(1)
 				case mayDuplicate(err):
 					time.Sleep(20 * time.Millisecond)
 				default:
-					g.t.Errorf("a request to %s failed: %v", p.id, err)
+					g.t.Errorf("a request to %s failed: %v", p.ID, err)
 					return
 				}
 			}
@@ -108,9 +109,9 @@ func startTLSLoad(g *group, mayDuplicate func(error) bool) *tlsLoad {
 func (l *tlsLoad) progress() {
 	l.g.t.Helper()
 	for i, p := range l.g.nodes {
-		l.clients[i].Store(p.client())
+		l.clients[i].Store(p.Client())
 		want := l.batches[i].Load() + 5
-		require.Eventually(l.g.t, func() bool { return l.batches[i].Load() >= want }, time.Minute, 10*time.Millisecond, p.id)
+		require.Eventually(l.g.t, func() bool { return l.batches[i].Load() >= want }, time.Minute, 10*time.Millisecond, p.ID)
 	}
 }
 
@@ -121,7 +122,7 @@ func (l *tlsLoad) check() {
 	acked := map[string]bool{}
 	for i, p := range l.g.nodes {
 		for n := range 10 * l.batches[i].Load() {
-			acked[fmt.Sprintf("%s-%d", p.id, n)] = true
+			acked[fmt.Sprintf("%s-%d", p.ID, n)] = true
 		}
 	}
 	checkStored(l.g.t, l.g, "orders", acked)
@@ -144,8 +145,8 @@ func TestEverySecretRotatesUnderLoadWithoutAFailedRequestOrAnElection(t *testing
 	}
 	writeTokens("new")
 	g := startGroup(t, options{
-		more: tlsSection(live, "require") + tokens.configuration(), token: tokens.tokens["old"], tls: trusting(t, bothCAs),
-		env: []string{
+		Settings: tlsSection(live, "require") + tokens.configuration(), Token: tokens.tokens["old"], TLS: trusting(t, bothCAs),
+		Env: []string{
 			fmt.Sprintf("PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:%s},${file:%s}", first, second),
 			// With these timers a busy machine causes no election. The check of the logs finds a single lost heartbeat.
 			"PENSTOCK_CLUSTER_HEARTBEAT=2s", "PENSTOCK_CLUSTER_ELECTION=2s", "PENSTOCK_CLUSTER_LEASE=2s",
@@ -153,17 +154,17 @@ func TestEverySecretRotatesUnderLoadWithoutAFailedRequestOrAnElection(t *testing
 	})
 	load := startTLSLoad(g, func(error) bool { return false })
 	leader := g.leader()
-	before, err := leader.client().Cluster(t.Context())
+	before, err := leader.Client().Cluster(t.Context())
 	require.NoError(t, err)
-	logStart := len(tailOf(leader.logTo, 1<<30))
+	logStart := len(testcluster.Tail(leader.Log, 1<<30))
 
 	for _, change := range []func(){
 		func() { runPenstock(t, 0, "", "tls", "issue", "node", "n1", "n2", "n3", "--dir", string(live)) },
 		func() { concatFiles(t, live.Cert("ca"), bothCAs) },
 		func() {
 			for _, p := range g.nodes {
-				concatFiles(t, live.Cert(p.id), next.Cert(p.id))
-				concatFiles(t, live.Key(p.id), next.Key(p.id))
+				concatFiles(t, live.Cert(p.ID), next.Cert(p.ID))
+				concatFiles(t, live.Key(p.ID), next.Key(p.ID))
 			}
 		},
 		func() { concatFiles(t, live.Cert("ca"), next.Cert("ca")) },
@@ -179,7 +180,7 @@ func TestEverySecretRotatesUnderLoadWithoutAFailedRequestOrAnElection(t *testing
 		concatFiles(t, second, ring[1])
 		untilLogged(g, "needs_restart", func() { // a field of the line that follows a successful reload
 			for _, p := range g.nodes {
-				p.signal(syscall.SIGHUP)
+				p.Signal(syscall.SIGHUP)
 			}
 		})
 		load.progress()
@@ -188,24 +189,24 @@ func TestEverySecretRotatesUnderLoadWithoutAFailedRequestOrAnElection(t *testing
 
 	awaitToken := func(name string, valid bool) {
 		for _, p := range g.nodes {
-			c := p.clientAs(tokens.tokens[name])
+			c := p.ClientAs(tokens.tokens[name])
 			require.Eventually(t, func() bool { _, err := c.Cluster(t.Context()); return (err == nil) == valid },
-				time.Minute, 100*time.Millisecond, "token %s on %s", name, p.id)
+				time.Minute, 100*time.Millisecond, "token %s on %s", name, p.ID)
 		}
 	}
 	writeTokens()
 	awaitToken("new", true)
-	g.opts.token = tokens.tokens["new"]
+	g.cluster.Token = tokens.tokens["new"]
 	load.progress()
 	writeTokens("old")
 	awaitToken("old", false)
 
 	<-graceOver
 	load.check()
-	after, err := leader.client().Cluster(t.Context())
+	after, err := leader.Client().Cluster(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, before.Term, after.Term)
-	require.NotRegexp(t, "failed to (heartbeat|appendEntries|pipeline)", tailOf(leader.logTo, 1<<30)[logStart:])
+	require.NotRegexp(t, "failed to (heartbeat|appendEntries|pipeline)", testcluster.Tail(leader.Log, 1<<30)[logStart:])
 }
 
 func TestTwoRollingRestartsTurnAPlainClusterToTLSUnderLoad(t *testing.T) {
@@ -214,17 +215,17 @@ func TestTwoRollingRestartsTurnAPlainClusterToTLSUnderLoad(t *testing.T) {
 	g := startGroup(t, options{})
 	load := startTLSLoad(g, client.Retryable)
 	roll := func(mode string) {
-		g.opts.more = tlsSection(pki, mode)
+		g.cluster.Settings = tlsSection(pki, mode)
 		for _, p := range g.nodes {
-			require.Zero(t, p.term(time.Minute))
-			p.writeConfig(g.seeds)
-			p.start()
-			p.waitReady(time.Minute)
+			require.Zero(t, p.Terminate())
+			p.WriteConfig(g.cluster.Seeds)
+			p.Start()
+			p.WaitReady()
 			load.progress() // through every node, in each mix of modes
 		}
 	}
 	roll("accept")
-	g.opts.tls = trusting(t, pki.Cert("ca"))
+	g.cluster.TLS = trusting(t, pki.Cert("ca"))
 	load.progress()
 	roll("require")
 	load.check()
@@ -235,7 +236,7 @@ func TestTwoRollingRestartsTurnAPlainClusterToTLSUnderLoad(t *testing.T) {
 
 	// curl stands for clients with another TLS library. It offers HTTP/2.
 	out, err := exec.Command("curl", "-sSi", "--noproxy", "*", "--max-time", "60", "--cacert", pki.Cert("ca"),
-		"--cert", pki.Cert("ada"), "--key", pki.Key("ada"), "https://"+g.nodes[0].http+"/metrics").CombinedOutput()
+		"--cert", pki.Cert("ada"), "--key", pki.Key("ada"), "https://"+g.nodes[0].HTTP+"/metrics").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	for _, want := range []string{
 		"HTTP/1.1 200", `penstock_tls_mode{mode="require",port="raft"} 1`, `penstock_tls_mode{mode="require",port="gossip"} 1`,
@@ -243,8 +244,8 @@ func TestTwoRollingRestartsTurnAPlainClusterToTLSUnderLoad(t *testing.T) {
 	} {
 		require.Contains(t, string(out), want)
 	}
-	for _, addr := range []string{g.nodes[0].raft, g.nodes[0].gossip} {
-		conn, err := tls.Dial("tcp", addr, g.opts.tls)
+	for _, addr := range []string{g.nodes[0].Raft, g.nodes[0].Gossip} {
+		conn, err := tls.Dial("tcp", addr, g.cluster.TLS)
 		require.NoError(t, err)
 		_, err = conn.Read(make([]byte, 1))
 		conn.Close()

@@ -21,6 +21,8 @@ import (
 	"penstock/event"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // The tests in this file take their settings from docs/guides/tools.md.
@@ -66,14 +68,14 @@ func startTool(t *testing.T, name, program, config string, args ...string) (log 
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if p.Kill(); t.Failed() {
-			t.Logf("--- log of %s\n%s", name, tailOf(log, 4000))
+			t.Logf("--- log of %s\n%s", name, testcluster.Tail(log, 4000))
 		}
 	})
 	return log
 }
 
 func waitListening(t *testing.T, address string) {
-	eventually(t, time.Minute, address+" listens", func() error {
+	wait.For(t, address+" listens", func() error {
 		c, err := net.Dial("tcp", address)
 		if err == nil {
 			err = c.Close()
@@ -90,7 +92,7 @@ type toolTarget struct {
 }
 
 func startToolTarget(t *testing.T, channel string, opts options, replace ...string) toolTarget {
-	opts.nodes, opts.single = 1, true
+	opts.Size, opts.Single = 1, true
 	g, k := startGuarded(t, opts, map[string][]string{"root": oneOfEach["root"], "tool": {"producer:" + channel}})
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte(k.tokens["root"]), 0o600))
@@ -99,13 +101,13 @@ func startToolTarget(t *testing.T, channel string, opts options, replace ...stri
 }
 
 func (n toolTarget) settings(mark string) string {
-	return printed(n.g.t, mark, "penstock.example:7070", n.http, "TOKEN", n.token)
+	return printed(n.g.t, mark, "penstock.example:7070", n.HTTP, "TOKEN", n.token)
 }
 
 // events waits until the channel has at least that many events, and returns all.
 func (n toolTarget) events(least uint64) (all []event.Event) {
 	t := n.g.t
-	eventually(t, time.Minute, "the events arrive", func() error { return atLeastAccepted(n.client(), n.channel, least) })
+	wait.For(t, "the events arrive", func() error { return atLeastAccepted(n.Client(), n.channel, least) })
 	for _, s := range tailAll(t, n.process, n.channel) {
 		e, err := event.ParseStructured([]byte(s.raw))
 		require.NoError(t, err)
@@ -229,13 +231,13 @@ func TestAReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T)
 	waitListening(t, launch.Addr(port))
 	start := func(password, more string) toolTarget {
 		return startToolTarget(t, "trips", options{
-			more: printed(t, "# penstock.yaml") + more, env: []string{"EGRESS_PROXY=http://penstock:" + password + "@" + launch.Addr(port)},
+			Settings: printed(t, "# penstock.yaml") + more, Env: []string{"EGRESS_PROXY=http://penstock:" + password + "@" + launch.Addr(port)},
 		}, "http://receiver.example:8080", web.URL)
 	}
 	try := func(n toolTarget) string {
-		result, err := n.client().TestEmitter(t.Context(), "trips", "sdk", "")
+		result, err := n.Client().TestEmitter(t.Context(), "trips", "sdk", "")
 		require.NoError(t, err)
-		require.NotContains(t, fmt.Sprint(result, tailOf(n.logTo, 1<<20)), password)
+		require.NotContains(t, fmt.Sprint(result, testcluster.Tail(n.Log, 1<<20)), password)
 		return fmt.Sprint(result.OK, " ", result.Detail)
 	}
 
@@ -244,12 +246,12 @@ func TestAReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T)
 	require.Empty(t, arrived)
 
 	n := start(password, "")
-	_, err := n.client().Send(t.Context(), "trips", fmt.Appendf(nil, `[{"specversion":"1.0","id":%q,"source":"/s","type":"t","subject":%[1]q,"data":1}]`, text),
+	_, err := n.Client().Send(t.Context(), "trips", fmt.Appendf(nil, `[{"specversion":"1.0","id":%q,"source":"/s","type":"t","subject":%[1]q,"data":1}]`, text),
 		batchType, client.SendOptions{})
 	require.NoError(t, err)
-	waitDelivered(t, n.client(), "trips", time.Minute)
+	waitDelivered(t, n.Client(), "trips")
 	e := <-arrived
 	require.Equal(t, []string{text, text, "1"}, []string{e.ID(), e.Subject(), string(e.Data())})
 	require.Regexp(t, "^true", try(n))
-	require.Contains(t, tailOf(log, 1<<20), "POST "+web.URL)
+	require.Contains(t, testcluster.Tail(log, 1<<20), "POST "+web.URL)
 }

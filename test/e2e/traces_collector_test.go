@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
@@ -23,6 +22,8 @@ import (
 	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // collector is a process of tools/collector, which writes all spans into a file.
@@ -45,7 +46,7 @@ service: {pipelines: {traces: {receivers: [otlp], exporters: [file]}}}
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if process.Kill(); t.Failed() {
-			t.Logf("--- log of the collector\n%s", tailOf(log, 4000))
+			t.Logf("--- log of the collector\n%s", testcluster.Tail(log, 4000))
 		}
 	})
 	waitListening(t, c.http)
@@ -136,20 +137,20 @@ func TestOneTraceLeadsFromAProducerToAReceiverAcrossARetryAndAFailover(t *testin
 
 	g := newGroup(t, options{})
 	for i, p := range g.nodes {
-		g.opts.env = []string{"OTEL_BSP_SCHEDULE_DELAY=20", "OTEL_EXPORTER_OTLP_ENDPOINT=http://" + collector.http}
+		g.cluster.Env = []string{"OTEL_BSP_SCHEDULE_DELAY=20", "OTEL_EXPORTER_OTLP_ENDPOINT=http://" + collector.http}
 		switch i {
 		case 0:
-			g.opts.env = append(g.opts.env, "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://"+collector.grpc, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
+			g.cluster.Env = append(g.cluster.Env, "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://"+collector.grpc, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
 		case 1:
-			g.opts.env = append(g.opts.env, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json")
+			g.cluster.Env = append(g.cluster.Env, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json")
 		}
-		p.start()
+		p.Start()
 	}
 	for _, p := range g.nodes {
-		p.waitReady(time.Minute)
+		p.WaitReady()
 	}
 	c := g.client()
-	eventually(t, time.Minute, "the channel", func() error {
+	wait.For(t, "the channel", func() error {
 		_, err := c.PutChannel(t.Context(), "orders", channelSpec("orders", "",
 			webhookEmitter("billing", receiver.URL, `"retry":{"backoff":{"min":"200ms","max":"500ms"}}`)), client.PutOptions{})
 		return err
@@ -158,14 +159,14 @@ func TestOneTraceLeadsFromAProducerToAReceiverAcrossARetryAndAFailover(t *testin
 	ctx, checkout := tracer.Start(t.Context(), "checkout")
 	sending := client.SendOptions{IdempotencyKey: "order-1", Header: http.Header{}}
 	w3c.Inject(ctx, propagation.HeaderCarrier(sending.Header))
-	eventually(t, time.Minute, "the event", func() error {
-		_, err := g.nodes[0].client().Send(ctx, "orders", []byte(`{}`), "application/json", sending)
+	wait.For(t, "the event", func() error {
+		_, err := g.nodes[0].Client().Send(ctx, "orders", []byte(`{}`), "application/json", sending)
 		return err
 	})
 	checkout.End()
 	var paths []string
 	await := func(count int, prefix, suffix string) (found string) {
-		eventually(t, time.Minute, prefix+"..."+suffix, func() error {
+		wait.For(t, prefix+"..."+suffix, func() error {
 			paths = collector.paths(checkout.SpanContext().TraceID().String())
 			matches := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return !strings.HasPrefix(p, prefix) || !strings.HasSuffix(p, suffix) })
 			if len(matches) < count {
@@ -178,7 +179,7 @@ func TestOneTraceLeadsFromAProducerToAReceiverAcrossARetryAndAFailover(t *testin
 	}
 	await(1, "checkout > ingest orders on n1 > commit orders on n1", "")
 	owner := await(2, "checkout > deliver orders on ", " got 503 > receiver")
-	g.byID(owner).kill()
+	g.byID(owner).Kill()
 	fixed.Store(true)
 	require.NotEqual(t, owner, await(1, "checkout > deliver orders on ", " got 200 > receiver"))
 	t.Logf("the trace:\n%s", strings.Join(paths, "\n"))

@@ -20,6 +20,8 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // spanNames is a collector that keeps only the names of spans, by the id of their trace and of each linked trace.
@@ -58,7 +60,7 @@ func (c *spanNames) of(trace string) []string {
 
 func (c *spanNames) await(t *testing.T, trace string, want ...string) {
 	t.Helper()
-	eventually(t, time.Minute, "the spans of "+trace, func() error {
+	wait.For(t, "the spans of "+trace, func() error {
 		if have := c.of(trace); !slices.Equal(have, want) {
 			return fmt.Errorf("have %q, want %q", have, want)
 		}
@@ -72,7 +74,7 @@ func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	collector := &spanNames{names: map[string][]string{}}
 	web, to := httptest.NewServer(collector), startReceiver(t)
 	t.Cleanup(web.Close)
-	g, k := startGuarded(t, options{nodes: 1, single: true, env: append(counterEnv(t),
+	g, k := startGuarded(t, options{Size: 1, Single: true, Env: append(counterEnv(t),
 		"OTEL_EXPORTER_OTLP_ENDPOINT="+web.URL, "OTEL_BSP_SCHEDULE_DELAY=20", "PENSTOCK_SECRET_IN="+secret,
 	)}, map[string][]string{"root": oneOfEach["root"]})
 	p, c := g.nodes[0], g.client()
@@ -81,7 +83,7 @@ func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	require.NoError(t, err)
 	traceOf := func(n int) string { return fmt.Sprintf("%032x", n) }
 	post := func(route string, trace, want int, header http.Header) {
-		req, err := http.NewRequest(http.MethodPost, "http://"+p.http+"/v1/channels/orders/"+route, strings.NewReader(`{}`))
+		req, err := http.NewRequest(http.MethodPost, "http://"+p.HTTP+"/v1/channels/orders/"+route, strings.NewReader(`{}`))
 		require.NoError(t, err)
 		req.Header = header
 		header.Set("Content-Type", "application/json")
@@ -112,7 +114,7 @@ func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	to.respondWith(http.StatusBadRequest)
 	post("events", 3, 200, producer)
 	var letters []apitype.DeadLetter
-	eventually(t, time.Minute, "a dead letter", func() (err error) {
+	wait.For(t, "a dead letter", func() (err error) {
 		if letters, err = c.DeadLetters(t.Context(), client.DeadLetterFilter{}); err == nil && len(letters) == 0 {
 			err = fmt.Errorf("none yet")
 		}
@@ -126,7 +128,7 @@ func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	_, err = c.PutChannel(t.Context(), "numbers", channelSpec("numbers", counterSource(t.TempDir()), webhookEmitter("out", to.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	var record apitype.Explained
-	eventually(t, time.Minute, "a record", func() (err error) {
+	wait.For(t, "a record", func() (err error) {
 		record, err = c.Explain(t.Context(), "101", client.ExplainOptions{})
 		return err
 	})
@@ -136,6 +138,6 @@ func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	collector.hangs = true
 	collector.mu.Unlock()
 	post("events", 4, 200, producer)
-	require.Zero(t, p.term(time.Minute), "a hanging collector does not spoil the stop")
-	require.Contains(t, tailOf(p.logTo, 6000), "the last spans were not exported")
+	require.Zero(t, p.Terminate(), "a hanging collector does not spoil the stop")
+	require.Contains(t, testcluster.Tail(p.Log, 6000), "the last spans were not exported")
 }

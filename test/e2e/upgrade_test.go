@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -16,6 +15,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // The test upgrades from the binary under test to one with the build tag nextlevel. That one knows one more feature
@@ -52,7 +52,7 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	t.Log("the level rises after the last upgrade")
 	u.restart(n1, next)
 	for _, p := range u.nodes {
-		eventually(t, time.Minute, p.id+" accepts the new feature", func() error {
+		wait.For(t, p.ID+" accepts the new feature", func() error {
 			if status, body := p.putNewFeature(); status >= 300 {
 				return fmt.Errorf("%d %s", status, body)
 			}
@@ -63,13 +63,13 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	u.checkOldNodeCannotJoin()
 
 	t.Log("going back now fails, and does no harm")
-	require.Zero(t, n2.term(time.Minute))
-	n2.binary = old
-	n2.start()
-	require.Equal(t, 13, n2.exit(time.Minute))
-	n2.binary = next
-	n2.start()
-	n2.waitReady(time.Minute)
+	require.Zero(t, n2.Terminate())
+	n2.Binary = old
+	n2.Start()
+	require.Equal(t, 13, n2.WaitExit())
+	n2.Binary = next
+	n2.Start()
+	n2.WaitReady()
 	u.checkNothingLost()
 }
 
@@ -84,7 +84,7 @@ func TestRollingUpgradeFromThePreviousReleaseLosesNothing(t *testing.T) {
 	leadInTurn := func() {
 		for _, leader := range u.nodes {
 			u.makeLeader(leader)
-			u.load.waitAcks(100, time.Minute)
+			u.load.waitAcks(100)
 		}
 		u.checkSameHashes()
 	}
@@ -107,15 +107,15 @@ func TestRollingUpgradeFromThePreviousReleaseLosesNothing(t *testing.T) {
 }
 
 func (u *upgrade) restart(p *process, binary string, env ...string) {
-	require.Zero(u.t, p.term(time.Minute))
-	u.load.waitAcks(100, time.Minute)
-	p.binary, u.opts.env = binary, env
-	p.start()
-	p.waitReady(time.Minute)
+	require.Zero(u.t, p.Terminate())
+	u.load.waitAcks(100)
+	p.Binary, u.cluster.Env = binary, env
+	p.Start()
+	p.WaitReady()
 }
 
 func (u *upgrade) snapshot(p *process) {
-	eventually(u.t, time.Minute, "a snapshot on "+p.id, func() error { return p.client().Snapshot(u.t.Context()) })
+	wait.For(u.t, "a snapshot on "+p.ID, func() error { return p.Client().Snapshot(u.t.Context()) })
 }
 
 func (p *process) putNewFeature() (status int, body string) {
@@ -127,10 +127,10 @@ func (p *process) putNewFeature() (status int, body string) {
 func (u *upgrade) leadInTurnAtOldLevel() {
 	for _, leader := range u.nodes {
 		u.makeLeader(leader)
-		u.load.waitAcks(100, time.Minute)
+		u.load.waitAcks(100)
 		for _, p := range u.nodes {
 			require.EqualValues(u.t, u.oldLevel, p.metric("penstock_fsm_feature_level"))
-			if p.binary != binary {
+			if p.Binary != binary {
 				u.checkRejected(p, nextLevelType+" needs feature level")
 			}
 		}
@@ -139,7 +139,7 @@ func (u *upgrade) leadInTurnAtOldLevel() {
 }
 
 func (u *upgrade) checkRejected(p *process, reason string) {
-	eventually(u.t, time.Minute, p.id+" rejects the new feature", func() error {
+	wait.For(u.t, p.ID+" rejects the new feature", func() error {
 		status, body := p.putNewFeature()
 		if status >= 500 { // an election
 			return fmt.Errorf("%d %s", status, body)
@@ -152,7 +152,7 @@ func (u *upgrade) checkRejected(p *process, reason string) {
 
 // checkLeaderRejectsForOldNode sends the feature to the only old node, which does not recognize it as new, and so forwards it.
 func (u *upgrade) checkLeaderRejectsForOldNode(old *process) {
-	eventually(u.t, time.Minute, "the leader rejects the new feature", func() error {
+	wait.For(u.t, "the leader rejects the new feature", func() error {
 		u.makeLeader(u.nodes[0])
 		status, body := old.putNewFeature()
 		if strings.Contains(body, nextLevelType+" needs feature level") {
@@ -172,8 +172,8 @@ func (u *upgrade) checkSameHashes() {
 
 func (u *upgrade) checkOldNodeCannotJoin() {
 	n4 := u.add("n4") // runs the old release
-	n4.start()
-	eventually(u.t, time.Minute, "the old node is rejected for its level", func() error {
+	n4.Start()
+	wait.For(u.t, "the old node is rejected for its level", func() error {
 		err := u.c.SetMember(u.t.Context(), "n4", "nonvoter")
 		require.Error(u.t, err)
 		if strings.Contains(err.Error(), "node n4 allows at most") {
@@ -181,7 +181,7 @@ func (u *upgrade) checkOldNodeCannotJoin() {
 		}
 		return err
 	})
-	n4.kill()
+	n4.Kill()
 	u.nodes = u.nodes[:3]
 }
 
@@ -195,7 +195,7 @@ type upgrade struct {
 // startUpgrade lets the old binary write dead letters, delivered files, snapshots and a log after them.
 func startUpgrade(t *testing.T, old string) *upgrade {
 	t.Helper()
-	u := &upgrade{buried: buryIn(t, options{binary: old}, 10)}
+	u := &upgrade{buried: buryIn(t, options{Binary: old}, 10)}
 	u.oldLevel = int(u.nodes[0].metric("penstock_fsm_supported_feature_level"))
 	spec := channelSpec("load", "", fileEmitter("files", "out", ""))
 	_, err := u.c.PutChannel(t.Context(), "load", spec, client.PutOptions{})
@@ -203,21 +203,21 @@ func startUpgrade(t *testing.T, old string) *upgrade {
 	waitOwned(t, u.c, "load")
 	u.load = startWriters(t, "load", u.addresses(), 3, 5)
 	t.Cleanup(func() { u.load.halt() })
-	u.load.waitAcks(500, time.Minute)
+	u.load.waitAcks(500)
 	for _, p := range u.nodes {
 		u.snapshot(p)
 	}
-	u.load.waitAcks(500, time.Minute)
+	u.load.waitAcks(500)
 	return u
 }
 
 func (u *upgrade) makeLeader(p *process) {
 	u.t.Helper()
-	eventually(u.t, time.Minute, p.id+" leads", func() error {
+	wait.For(u.t, p.ID+" leads", func() error {
 		if u.leader() == p {
 			return nil
 		}
-		return u.c.Transfer(u.t.Context(), p.id)
+		return u.c.Transfer(u.t.Context(), p.ID)
 	})
 }
 
@@ -225,7 +225,7 @@ func (u *upgrade) makeLeader(p *process) {
 func (u *upgrade) checkNothingLost() {
 	t := u.t
 	acked := u.load.halt()
-	waitDelivered(t, u.c, "load", 2*time.Minute)
+	waitDelivered(t, u.c, "load")
 	stored := checkStored(t, u.group, "load", acked)
 	delivered := deliveredFiles(t, u.group, "out")
 	for id := range acked {
@@ -236,7 +236,7 @@ func (u *upgrade) checkNothingLost() {
 	require.EqualValues(t, len(u.ids), u.ledger(u.c).Accepted, "ids that the old build accepted are duplicates")
 
 	u.receiver.Script("it")
-	eventually(t, time.Minute, "the old build's dead letters are replayed", func() error {
+	wait.For(t, "the old build's dead letters are replayed", func() error {
 		result, err := u.c.Replay(t.Context(), apitype.ActionRequest{IDs: u.ids, Reason: "upgraded"})
 		if err == nil && u.ledger(u.c).Dead > 0 {
 			return fmt.Errorf("results: %v", result.Counts)
@@ -282,7 +282,7 @@ func (u *upgrade) useFeatures(channel string) {
 	require.NoError(t, err)
 	job, err := u.c.StartJob(ctx, apitype.JobRequest{Kind: apitype.JobDeadLetters, To: "copies", Selector: apitype.Selector{Channel: channel, Emitter: "failing"}})
 	require.NoError(t, err)
-	eventually(t, time.Minute, "the job has copied the dead letters", func() error {
+	wait.For(t, "the job has copied the dead letters", func() error {
 		if job, err := u.c.Job(ctx, job.ID); err != nil || job.Delivered != 4 {
 			return fmt.Errorf("%+v, %v", job, err)
 		}
@@ -293,7 +293,7 @@ func (u *upgrade) useFeatures(channel string) {
 
 func (u *upgrade) awaitLetters(channel, state string, want int) (letters []apitype.DeadLetter) {
 	u.t.Helper()
-	eventually(u.t, time.Minute, fmt.Sprint(want, " letters in the state ", state), func() (err error) {
+	wait.For(u.t, fmt.Sprint(want, " letters in the state ", state), func() (err error) {
 		letters, err = u.c.DeadLetters(u.t.Context(), client.DeadLetterFilter{Selector: apitype.Selector{Channel: channel, State: state}})
 		if err == nil && len(letters) != want {
 			err = fmt.Errorf("there are %d", len(letters))

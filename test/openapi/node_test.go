@@ -14,21 +14,17 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
-	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/testcluster"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
 
-const (
-	token    = "pst_the-token-of-root-in-this-test-0123456789"
-	patience = time.Minute
-)
+const token = "pst_the-token-of-root-in-this-test-0123456789"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(pluginv1.CookieKey) != "" {
@@ -71,34 +67,23 @@ func startNode(t *testing.T, more string) *node {
 		sha256.Sum256([]byte(token))))
 	self, err := os.Executable()
 	require.NoError(t, err)
-	more += fmt.Sprintf(`wal: {segment_bytes: 4MiB}
-dead_letter: {scan: 1h}
-plugins: {executables: ["gap=%s"]}
+	more += fmt.Sprintf(`plugins: {executables: ["gap=%s"]}
 auth: {tokens: "${file:%s}"}
 emitters: {file_dirs: [%q]} # generated specs must write nowhere else
 `, self, tokens, t.TempDir())
-	nodes, err := launch.LayOut(n.dir, "shop", 1, func(string) string { return more })
-	require.NoError(t, err)
-	binary, err := launch.Binary()
-	require.NoError(t, err)
-	process, err := nodes[0].Start(binary)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		log, _ := os.ReadFile(nodes[0].Log)
-		assert.False(t, process.Ended(), "the node has exited:\n%s", log[max(0, len(log)-3000):])
-		process.Kill()
-	})
-	n.url, n.destination = "http://"+nodes[0].HTTP, destination.URL
-	n.api, err = client.New(client.Config{Addresses: []string{n.url}, Token: token})
-	require.NoError(t, err)
-	t.Cleanup(n.api.Close)
-	n.eventually(func() error { return n.api.Ready(t.Context()) })
-	return n
-}
+	server := testcluster.Start(t, testcluster.Options{
+		Name:     "shop",
+		Size:     1,
+		Settings: more,
+		Env:      []string{"PENSTOCK_DEAD_LETTER_SCAN=1h"},
+		Token:    token,
+	}).Nodes[0]
+	t.Cleanup(func() { assert.False(t, server.Ended(), "the node has exited") })
 
-func (n *node) eventually(try func() error) {
-	n.t.Helper()
-	require.EventuallyWithT(n.t, func(c *assert.CollectT) { assert.NoError(c, try()) }, patience, 20*time.Millisecond)
+	n.url = "http://" + server.HTTP
+	n.destination = destination.URL
+	n.api = server.Client()
+	return n
 }
 
 // call requires a success, and returns the response's body.

@@ -21,6 +21,7 @@ import (
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
 	"penstock/internal/testkit/testtable"
+	"penstock/internal/testkit/wait"
 )
 
 // needSecondNode are the operations that cannot succeed in a cluster of one.
@@ -107,7 +108,7 @@ func (n *node) prepare() string {
 	n.decode(&sent, n.call("POST", "/v1/channels/orders/events?detail=1&source=erp&partition=0&offset=1:0", strings.Repeat("{}\n", 5),
 		"Content-Type", "application/x-ndjson", "Idempotency-Key", "first"))
 	var letters apitype.DeadLetterPage
-	n.eventually(func() error {
+	wait.For(n.t, "dead letters and gaps", func() error {
 		n.decode(&letters, n.call("GET", "/v1/dlq", ""))
 		if gaps := strings.Count(n.call("GET", "/v1/channels/orders/sources", ""), "gap_since"); len(letters.DeadLetters) < 15 || gaps < 3 {
 			return fmt.Errorf("%d dead letters and %d gaps", len(letters.DeadLetters), gaps)

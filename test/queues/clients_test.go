@@ -62,7 +62,7 @@ func TestClientsOfSQSWork(t *testing.T) {
 		"java":        {"java", "-XX:TieredStopAtLevel=1", "-cp", servers + "sqs-java/*", "testdata/Sdk.java"},
 		"symfony":     {"/usr/bin/php", "testdata/messenger.php"},
 	} {
-		node = (node + 1) % len(c.nodes)
+		node = (node + 1) % len(c.Nodes)
 		t.Run(name, func(t *testing.T) {
 			if !strings.HasPrefix(name, "boto3") {
 				systems.OnlyInAll(t)

@@ -16,60 +16,54 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/sqsclient"
+	"penstock/internal/testkit/testcluster"
 )
 
 // cluster is three real nodes that want signatures. Their ports take both TLS and plain text.
 type cluster struct {
-	t           *testing.T
-	binary, dir string
-	nodes       []launch.Node
-	sqs         []string
-	processes   []*launch.Process
-	api         *client.Client
-	http        *http.Client
+	*testcluster.Cluster
+	t      *testing.T
+	tlsDir string
+	sqs    []string // the address of each node's SQS port
+	api    *client.Client
+	http   *http.Client
 }
 
 // startCluster gives the nodes further variables.
 func startCluster(t *testing.T, env ...string) *cluster {
-	binary, err := launch.Binary()
+	dir := t.TempDir()
+	c := &cluster{
+		t:      t,
+		tlsDir: filepath.Join(dir, "tls"),
+		http:   &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
+	}
+
+	tokens, err := sqsclient.WriteTokens(dir, nil)
 	require.NoError(t, err)
-	c := &cluster{t: t, binary: binary, dir: t.TempDir(), processes: make([]*launch.Process, 3), http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}}
-	run(t, nil, binary, "tls", "init", "--dir", c.dir+"/tls", "--cluster", "queues", "n1=127.0.0.1")
-	tokens, err := sqsclient.WriteTokens(c.dir, nil)
-	require.NoError(t, err)
-	c.nodes, err = launch.LayOut(c.dir, "queues", 3, func(string) string {
-		return fmt.Sprintf("wal: {segment_bytes: 4MiB}\nauth: {tokens: %q}\ntls: {cert: %s.pem, key: %[2]s.key, http: accept, raft: off, gossip: off}\n", tokens, c.dir+"/tls/n1")
+	const settings = `auth: {tokens: %q}
+tls: {cert: %[2]s/n1.pem, key: %[2]s/n1.key, http: accept, raft: off, gossip: off}
+`
+	c.Cluster = testcluster.New(t, testcluster.Options{
+		Name:     "queues",
+		Settings: fmt.Sprintf(settings, tokens, c.tlsDir),
+		Env:      env,
+		Token:    sqsclient.Token,
 	})
-	require.NoError(t, err)
-	var addresses []string
-	for i := range c.nodes {
-		c.sqs, addresses = append(c.sqs, launch.FreeAddr(t)), append(addresses, c.nodes[i].HTTP)
-		c.nodes[i].Env = append([]string{"PENSTOCK_NODE_SQS=" + c.sqs[i]}, env...)
-		c.start(i)
-		t.Cleanup(func() { c.processes[i].Kill() })
+	run(t, nil, c.Binary, "tls", "init", "--dir", c.tlsDir, "--cluster", c.Name, "n1=127.0.0.1")
+
+	for _, n := range c.Nodes {
+		address := launch.FreeAddr(t)
+		c.sqs = append(c.sqs, address)
+		n.Env = []string{"PENSTOCK_NODE_SQS=" + address}
 	}
-	c.api, err = client.New(client.Config{Addresses: addresses, Token: sqsclient.Token})
-	require.NoError(t, err)
-	t.Cleanup(c.api.Close)
-	c.awaitReady()
+	c.StartAll()
+	c.api = c.Client()
 	return c
-}
-
-func (c *cluster) start(node int) {
-	var err error
-	c.processes[node], err = c.nodes[node].Start(c.binary)
-	require.NoError(c.t, err)
-}
-
-func (c *cluster) awaitReady() {
-	for _, n := range c.nodes {
-		run(c.t, nil, c.binary, "health", "--ready", "--wait", "1m", "--addr", n.HTTP)
-	}
 }
 
 // env points a client at a node, over TLS.
 func (c *cluster) env(node int) []string {
-	ca := filepath.Join(c.dir, "tls", "ca.pem")
+	ca := filepath.Join(c.tlsDir, "ca.pem")
 	return []string{
 		"AWS_ENDPOINT_URL=https://" + c.sqs[node], "AWS_CA_BUNDLE=" + ca, "NODE_EXTRA_CA_CERTS=" + ca, "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_ACCESS_KEY_ID=" + sqsclient.AllRoles, "AWS_SECRET_ACCESS_KEY=" + sqsclient.Secret, "AWS_DEFAULT_REGION=us-east-2", "AWS_REGION=us-east-2",

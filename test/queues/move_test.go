@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
-	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
 )
 
 func TestAMoveTaskSurvivesKillsWithEachMessageInOneQueueAndInOrder(t *testing.T) {
@@ -69,9 +69,9 @@ func TestAMoveTaskSurvivesKillsWithEachMessageInOneQueueAndInOrder(t *testing.T)
 		await((kill + 1) * total / (kills + 3))
 		role, victim := c.ownerOrLeader(kill%2 == 0)
 		t.Logf("killing the %s after %d messages", role, task().ApproximateNumberOfMessagesMoved)
-		c.processes[victim].Kill()
-		c.start(victim)
-		c.awaitReady()
+		c.Nodes[victim].Kill()
+		c.Nodes[victim].Start()
+		c.WaitReady()
 	}
 	await(total)
 	t.Logf("moved %d messages in %v", total, time.Since(began).Round(time.Millisecond))
@@ -133,7 +133,7 @@ func (c *cluster) ownerOrLeader(owner bool) (role string, node int) {
 			status, failed := c.api.Cluster(c.t.Context())
 			name, err = status.Leader, failed
 		}
-		node = slices.IndexFunc(c.nodes, func(n launch.Node) bool { return n.ID == name })
+		node = slices.IndexFunc(c.Nodes, func(n *testcluster.Node) bool { return n.ID == name })
 		if node < 0 {
 			return fmt.Errorf("no %s: %w", role, err)
 		}

@@ -12,14 +12,12 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
 )
@@ -115,8 +113,8 @@ func (c *cluster) passes(what string) {
 }
 
 func (c *cluster) peakMiB() (most int) {
-	for _, p := range c.processes {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
+	for _, n := range c.Nodes {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Pid()))
 		if found := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status); found != nil {
 			kib, _ := strconv.Atoi(string(found[1]))
 			most = max(most, kib>>10)
@@ -134,7 +132,7 @@ func TestManyLeasesOutliveTheKillOfTheirOwner(t *testing.T) {
 	held := c.leaseAll()
 	require.Equal(t, n, len(held))
 	peak, owner := c.peakMiB(), c.ledger("q").Owner
-	c.processes[slices.IndexFunc(c.nodes, func(n launch.Node) bool { return n.ID == owner })].Kill()
+	c.Node(owner).Kill()
 	c.passes(fmt.Sprint("after the kill, with ", n, " leases"))
 	require.Empty(t, c.leaseAll())
 	c.deleteAll(held)
@@ -174,7 +172,7 @@ func TestOneLongLeaseDoesNotFillTheLog(t *testing.T) {
 }
 
 func (c *cluster) largestLog() (most int64) {
-	for _, n := range c.nodes {
+	for _, n := range c.Nodes {
 		files, err := os.ReadDir(filepath.Join(n.DataDir, "wal"))
 		require.NoError(c.t, err)
 		sum := int64(0)
@@ -211,14 +209,11 @@ func TestARollingRestartUnderLoadDuplicatesNoMessage(t *testing.T) {
 			return err
 		})
 	}
-	for i, p := range c.processes {
+	for _, n := range c.Nodes {
 		time.Sleep(time.Second)
-		require.NoError(t, p.Signal(syscall.SIGTERM))
-		code, err := p.Wait(time.Minute)
-		require.NoError(t, err)
-		require.Zero(t, code)
-		c.start(i)
-		c.awaitReady()
+		require.Zero(t, n.Terminate())
+		n.Start()
+		c.WaitReady()
 	}
 	done.Store(true)
 	require.NoError(t, workers.Wait())
