@@ -59,21 +59,20 @@ unit_packages() {
 compile() { GOGC=400 "$go" list -e -export -test "$@" >/dev/null; }
 
 packages() {
-	compile $(unit_packages)
-	go_test -p "$jobs" $(unit_packages)
+	compile $(unit_packages) ./test/repo
+	go_test -p "$jobs" $(unit_packages) ./test/repo
 }
 
-# The checks of the source tree, in the root package, start no goroutine.
 race() {
 	export CGO_ENABLED=1
-	compile "${race_flags[@]}" $(unit_packages | grep -vxF "$module")
-	go_test "${race_test_flags[@]}" -p "$jobs" $(unit_packages | grep -vxF "$module")
+	compile "${race_flags[@]}" $(unit_packages)
+	go_test "${race_test_flags[@]}" -p "$jobs" $(unit_packages)
 }
 
 # In the suites with processes, -count=1 turns the test cache off, because it does not notice a changed binary.
 smoke() { go_test -count=1 -run '^TestPayloadsSentToAFollowerAreDeliveredByteForByte$' ./test/e2e; }
 
-e2e() { go_test -count=1 -parallel 3 $(with_tests ./test/...); }
+e2e() { go_test -count=1 -parallel 3 $(with_tests ./test/... | grep -vxF "$module/test/repo"); }
 
 # systems_in DIRECTORY runs the tests of a package that call systems.Only. TestSystemsTestsCanBeFound checks that every call
 # is written in the form that this function looks for.

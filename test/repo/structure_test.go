@@ -1,88 +1,14 @@
-// Package penstock_test checks the repository itself: the import arrows of docs/internals/ARCHITECTURE.md, and package
-// comments. docs_test.go checks the links and numbers that documents and comments cite.
-package penstock_test
+package repo
 
 import (
-	"bytes"
 	"go/ast"
-	"go/parser"
-	"go/token"
-	"io/fs"
-	"os"
-	"path"
-	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
-
-// module is the path in go.mod, which "make module-path" changes.
-var module = strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), "_test")
-
-// source is one Go file, with its path from the root of the repository.
-type source struct {
-	path string
-	dir  string // "." is the root
-	test bool
-	file *ast.File
-	set  *token.FileSet
-	text []byte
-}
-
-func sources(t *testing.T) []source {
-	t.Helper()
-	var out []source
-	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() {
-			if name := d.Name(); p != "." && (strings.HasPrefix(name, ".") || name == "testdata" || name == "bin" || name == "demo-data") {
-				return filepath.SkipDir
-			}
-			if _, err := os.Stat(filepath.Join(p, "go.mod")); err == nil && p != "." && p != "connect" && p != "client" {
-				return filepath.SkipDir // a module of its own, such as bench
-			}
-			return nil
-		}
-		if !strings.HasSuffix(p, ".go") {
-			return nil
-		}
-		text, err := os.ReadFile(p)
-		if err != nil {
-			return err
-		}
-		s := source{path: filepath.ToSlash(p), test: strings.HasSuffix(p, "_test.go"), set: token.NewFileSet(), text: text}
-		s.dir = path.Dir(s.path)
-		s.file, err = parser.ParseFile(s.set, p, text, parser.ParseComments)
-		out = append(out, s)
-		return err
-	})
-	require.NoError(t, err)
-	require.NotEmpty(t, out)
-	return out
-}
-
-func (s source) imports(t *testing.T) []string {
-	t.Helper()
-	var out []string
-	for _, i := range s.file.Imports {
-		p, err := strconv.Unquote(i.Path.Value)
-		require.NoError(t, err)
-		out = append(out, p)
-	}
-	return out
-}
-
-// under reports whether dir is one of the folders, or below one.
-func under(dir string, folders ...string) bool {
-	return slices.ContainsFunc(folders, func(f string) bool { return dir == f || strings.HasPrefix(dir, f+"/") })
-}
 
 // arrow lists the packages of this repository that a folder may import, besides itself and its subfolders.
 type arrow struct {
@@ -192,10 +118,6 @@ func TestOnlyTracingImportsOpenTelemetry(t *testing.T) {
 
 func TestImportsFollowTheArrows(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.dir == "." {
-			require.True(t, s.test, "%s: the root holds no package", s.path)
-			continue
-		}
 		at := slices.IndexFunc(arrows, func(a arrow) bool { return under(s.dir, a.folder) })
 		require.GreaterOrEqual(t, at, 0, "%s: its folder has no place in the arrows", s.path)
 		own := arrows[at]
@@ -292,24 +214,23 @@ func TestEveryPackageHasOneComment(t *testing.T) {
 }
 
 func TestArchitecturePageCanBeReadInOneSitting(t *testing.T) {
-	b, err := os.ReadFile("docs/internals/ARCHITECTURE.md")
-	require.NoError(t, err)
-	require.LessOrEqual(t, bytes.Count(b, []byte{'\n'}), 300)
+	require.LessOrEqual(t, strings.Count(readFile(t, "docs/internals/ARCHITECTURE.md"), "\n"), 300)
 }
 
 // A planted bug whose hook was lost in an edit would make the fault harness look blind.
 func TestEveryPlantedBugHasAHook(t *testing.T) {
-	var product []byte
+	hooks := map[string]bool{}
+	hook := regexp.MustCompile(`mutant\.On\(mutant\.(\w+)\)`)
 	for _, s := range sources(t) {
-		if !s.test {
-			product = append(product, s.text...)
+		if s.test {
+			continue
+		}
+		for _, match := range hook.FindAllStringSubmatch(s.text, -1) {
+			hooks[match[1]] = true
 		}
 	}
-	list, err := os.ReadFile("internal/mutant/mutant.go")
-	require.NoError(t, err)
-	names := regexp.MustCompile(`(\w+) +Name = `).FindAllStringSubmatch(string(list), -1)
-	require.NotEmpty(t, names)
-	for _, name := range names {
-		require.True(t, bytes.Contains(product, []byte("mutant.On(mutant."+name[1]+")")), name[1])
+
+	for name := range defined(t, "internal/mutant/mutant.go", `(\w+) +Name = `) {
+		require.True(t, hooks[name], "%s has no hook", name)
 	}
 }

@@ -1,43 +1,16 @@
-package penstock_test
+package repo
 
 import (
 	"go/ast"
 	"io/fs"
-	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
 )
-
-// textFiles returns every text file of the repository by its path, in all modules.
-func textFiles(t *testing.T) map[string]string {
-	t.Helper()
-	files := map[string]string{}
-	require.NoError(t, filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() && slices.Contains([]string{".git", "bin", "dist", "demo-data"}, p) {
-			return filepath.SkipDir
-		}
-		if !d.Type().IsRegular() {
-			return nil
-		}
-		text, err := os.ReadFile(p)
-		if utf8.Valid(text) {
-			files[filepath.ToSlash(p)] = string(text)
-		}
-		return err
-	}))
-	require.Contains(t, files, "README.md")
-	return files
-}
 
 var (
 	// markdownLink is relative to its page.
@@ -54,7 +27,7 @@ func TestEveryLinkToADocumentLeadsSomewhere(t *testing.T) {
 		if target != "" {
 			page = path.Join(dir, target)
 		}
-		if _, err := os.Stat(page); err != nil {
+		if !exists(page) {
 			t.Errorf("%s links to %s, which does not exist", from, link)
 		} else if anchor != "" && !slices.Contains(anchors(files[page]), anchor) {
 			t.Errorf("%s links to %s, but that page has no such heading", from, link)
@@ -67,6 +40,9 @@ func TestEveryLinkToADocumentLeadsSomewhere(t *testing.T) {
 					check(from, path.Dir(from), m[1])
 				}
 			}
+		}
+		if !strings.Contains(text, "docs/") {
+			continue
 		}
 		for _, link := range pagePath.FindAllString(webAddress.ReplaceAllString(text, ""), -1) {
 			check(from, ".", link)
@@ -117,7 +93,7 @@ func TestFilesThatInternalPagesNameExist(t *testing.T) {
 			continue
 		}
 		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
-			if _, err := os.Stat(m[1]); err != nil {
+			if !exists(m[1]) {
 				t.Errorf("%s names %s, which does not exist", page, m[1])
 			}
 		}
@@ -127,10 +103,8 @@ func TestFilesThatInternalPagesNameExist(t *testing.T) {
 // defined returns the first group of each match of a pattern in a document.
 func defined(t *testing.T, document, pattern string) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile(document)
-	require.NoError(t, err)
 	out := map[string]bool{}
-	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(readFile(t, document), -1) {
 		out[m[1]] = true
 	}
 	require.NotEmpty(t, out, "%s: nothing like %s", document, pattern)
@@ -160,18 +134,16 @@ func TestCitedSectionsAndRulesCanBeLookedUp(t *testing.T) {
 			look(s.set.Position(c.Pos()).String(), c.Text())
 		}
 	}
-	designs, err := filepath.Glob("*/DESIGN.md")
+	designs, err := fs.Glob(root, "*/DESIGN.md")
 	require.NoError(t, err)
 	for _, d := range designs {
-		text, err := os.ReadFile(d)
-		require.NoError(t, err)
-		look(d, string(text))
+		look(d, readFile(t, d))
 	}
 }
 
 // A reader cannot find the tests of a subject by a number. docs/internals/cases.md maps the numbers to the tests.
 func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
-	const number = `(?:(?:[BFHQRSUVX]|Sec)\d\d|Hole\d+|[KL]\d{1,2})`
+	const number = `(?:(?:[BFHQRSUVWXYZ]|Sec)\d\d|Hole\d+|[KL]\d{1,2})`
 	inComment := regexp.MustCompile(`\b` + number + `\b`)
 	inName := regexp.MustCompile(`^(?:Test|Fuzz)` + number)
 	for _, s := range sources(t) {
@@ -190,7 +162,7 @@ func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
 
 func TestTestsThatDocumentsNameExist(t *testing.T) {
 	files := textFiles(t)
-	declared := regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+	declared := regexp.MustCompile(`\nfunc (Test\w+)\(`)
 	tests := map[string]bool{}
 	for path, text := range files {
 		if strings.HasSuffix(path, "_test.go") {

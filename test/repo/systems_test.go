@@ -1,4 +1,4 @@
-package penstock_test
+package repo
 
 import (
 	"go/ast"
@@ -11,17 +11,17 @@ import (
 // If test/run.sh missed a call of systems.Only, neither "make test" nor "make test-systems" would run that test.
 func TestSystemsTestsCanBeFound(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.dir == "." || s.dir == "internal/testkit/systems" || under(s.dir, "connect") { // make test-connect runs all its tests
+		if s.dir == "test/repo" || s.dir == "internal/testkit/systems" || under(s.dir, "connect") { // make test-connect runs all its tests
 			continue
 		}
-		require.False(t, strings.Contains(string(s.text), `"PENSTOCK_SYSTEMS"`),
+		require.False(t, strings.Contains(s.text, `"PENSTOCK_SYSTEMS"`),
 			"%s: call systems.Only instead of reading the variable", s.path)
 		for _, i := range s.file.Imports {
 			if i.Path.Value == `"penstock/internal/testkit/systems"` {
 				require.True(t, i.Name == nil, "%s: import systems under its own name", s.path)
 			}
 		}
-		lines := strings.Split(string(s.text), "\n")
+		lines := strings.Split(s.text, "\n")
 		for _, d := range s.file.Decls {
 			f, isFunc := d.(*ast.FuncDecl)
 			isTest := isFunc && f.Recv == nil && strings.HasPrefix(f.Name.Name, "Test")

@@ -1,7 +1,6 @@
-package penstock_test
+package repo
 
 import (
-	"bytes"
 	"go/ast"
 	"go/types"
 	"strings"
@@ -37,7 +36,7 @@ func isPluginClient(x ast.Expr) bool {
 func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
 	var askers []string
 	for _, s := range sources(t) {
-		if !s.test && bytes.Contains(s.text, []byte("target.Request{")) {
+		if !s.test && strings.Contains(s.text, "target.Request{") {
 			askers = append(askers, s.path)
 		}
 	}
