@@ -160,6 +160,8 @@ type Input struct {
 
 	// TimedAttempts are those of the timed channel. Only the check of retry budgets reads them.
 	TimedAttempts []destination.Attempt
+	// ReminderAttempts are those of the reminders. Only their own check reads them, because a replay copies an event.
+	ReminderAttempts []destination.Attempt
 }
 
 // Verdict is the judgement of one run.
@@ -191,7 +193,7 @@ func Judge(in Input) Verdict {
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
-		checkTransforms, checkDelays,
+		checkTransforms, checkDelays, checkReminders,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

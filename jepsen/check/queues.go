@@ -3,6 +3,7 @@ package check
 import (
 	"math"
 	"net/http"
+	"slices"
 	"strings"
 
 	"penstock/jepsen/history"
@@ -31,11 +32,23 @@ type queueCheck struct {
 	messages map[queuedKey]*queued
 	ids      map[string]string // by body
 	acked    map[string]bool   // by body: a worker may have acknowledged it, in any queue
+	restores []int64           // when the cluster was restored from a backup
 }
 
 // checkQueues verifies P10 to P13, the order of keys, and the number of copies.
 func checkQueues(in Input, f *facts) *Result {
-	c := queueCheck{newResult("queues"), map[queuedKey]*queued{}, map[string]string{}, map[string]bool{}}
+	c := queueCheck{
+		Result:   newResult("queues"),
+		messages: map[queuedKey]*queued{},
+		ids:      map[string]string{},
+		acked:    map[string]bool{},
+	}
+	for _, fault := range in.Faults {
+		if fault.Kind == "restore" && fault.Phase == history.Confirmed {
+			c.restores = append(c.restores, fault.T)
+		}
+	}
+
 	var sent, replays []*history.Op
 	asked := false
 	for i := range in.Ops { // a client's operations are in order
@@ -102,6 +115,9 @@ func (c queueCheck) settled(call, response *history.Op) {
 	l := m.leases[s.Receives]
 	switch {
 	case l == nil: // the history has a hole
+	case response.Status == http.StatusBadRequest && c.restoredBetween(l.got, response.T):
+		// A restore ends all receipt handles, although their leases go on.
+		c.Numbers["handles ended by a restore"]++
 	case response.Status == http.StatusBadRequest && !acknowledges && response.T >= endOf(call):
 		// The node may have asked the owner twice, and the lease of its first try may be over.
 		l.ends = min(l.ends, endOf(call))
@@ -119,6 +135,10 @@ func (c queueCheck) settled(call, response *history.Op) {
 	default:
 		l.ends = min(l.ends, endOf(call))
 	}
+}
+
+func (c queueCheck) restoredBetween(from, to int64) bool {
+	return slices.ContainsFunc(c.restores, func(at int64) bool { return from <= at && at <= to })
 }
 
 func (c queueCheck) exclusive(key queuedKey, m *queued) {

@@ -61,3 +61,19 @@ func TestAChangeMayBeRejectedOnlyIfItTookAsLongAsTheLeaseThatItAskedFor(t *testi
 		require.Equal(t, allowed, len(checkQueues(in, gather(in.Ops)).Violations) == 0, took)
 	}
 }
+
+func TestARestoreExcusesOnlyTheRejectionOfAnOlderHandle(t *testing.T) {
+	for restoredAt, allowed := range map[int64]bool{1: false, 3: true, 5: false} {
+		seen := []history.Seen{{ID: "a", Receives: 1}}
+		in := Input{
+			Faults: []history.Fault{{T: restoredAt, Kind: "restore", Phase: history.Confirmed}},
+			Ops: []history.Op{
+				{T: 2, Seq: 1, F: history.Receive, Type: history.Invoke, Lease: time.Minute},
+				{T: 2, Seq: 1, F: history.Receive, Type: history.OK, Seen: seen},
+				{T: 4, Seq: 2, F: history.Acknowledge, Type: history.Invoke, Seen: seen},
+				{T: 4, Seq: 2, F: history.Acknowledge, Type: history.Fail, Status: http.StatusBadRequest},
+			},
+		}
+		require.Equal(t, allowed, len(checkQueues(in, gather(in.Ops)).Violations) == 0, restoredAt)
+	}
+}

@@ -47,6 +47,12 @@ const (
 	Acknowledge = "acknowledge"  // DeleteMessage
 	ChangeLease = "change-lease" // ChangeMessageVisibility
 	ReplayTo    = "replay-to"    // a replay of one dead letter into the queue Channel
+
+	// The client of these operations is named after the one delayed event that it follows.
+	Schedule      = "schedule"       // ingest of the event
+	Cancel        = "cancel"         // a discard of the event while it is delayed
+	SendNow       = "send-now"       // a request to send it before it is due
+	ReplayDelayed = "replay-delayed" // any other replay, which must still wait for the due time
 )
 
 // The queues between which move tasks run. The body of a message is "QUEUE GROUP NUMBER".
@@ -100,6 +106,7 @@ type Op struct {
 	Offset    *Offset       `json:"offset,omitempty"`
 	From      string        `json:"from,omitempty"`
 	Lease     time.Duration `json:"lease,omitempty"`
+	Due       int64         `json:"due,omitempty"` // of a delayed event, in ns since the start of the run
 
 	Status  int    `json:"status,omitempty"`
 	Problem string `json:"problem,omitempty"`

@@ -49,7 +49,7 @@ func Load(dir string) (check.Input, error) {
 	hole(err)
 	in.Logs, err = readLogs(at("logs"))
 	hole(err)
-	in.TimedAttempts, in.Attempts = workload.SplitTimed(in.Attempts)
+	in.TimedAttempts, in.Attempts = workload.SplitAttempts(in.Attempts, workload.TimedHook)
 	in.Final.DeadRecords = slices.DeleteFunc(in.Final.DeadRecords, func(d check.DeadRecord) bool { return d.Emitter == workload.TimedHook })
 	if i := slices.IndexFunc(in.Faults, func(f history.Fault) bool { return f.Wall != 0 }); i >= 0 {
 		in.Began = in.Faults[i].Wall - in.Faults[i].T

@@ -39,6 +39,9 @@ func (p plan) specs() map[string]string {
 	if p.Queues {
 		maps.Copy(specs, workload.QueueSpecs(p.keep().String()))
 	}
+	if p.Reminders {
+		maps.Copy(specs, workload.RemindersSpec(base))
+	}
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}
 		for i := range 8 {
@@ -72,6 +75,9 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 	}
 	if r.plan.Queues {
 		running.Go(func() { must(workload.RunQueues(stop, last, r.env, r.clients, r.plan.stretched(600*time.Millisecond))) })
+	}
+	if r.plan.Reminders {
+		running.Go(func() { must(workload.RunReminders(stop, last, r.env, r.plan.Time)) })
 	}
 	if r.plan.Flood {
 		running.Go(func() { r.flood(stop) })

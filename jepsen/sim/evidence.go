@@ -164,7 +164,8 @@ func (r *run) readHistories(in *check.Input) {
 	}
 	slices.SortStableFunc(in.Ops, func(a, b history.Op) int { return cmp.Compare(a.T, b.T) })
 	r.destinations.locked(func() {
-		in.TimedAttempts, in.Attempts = workload.SplitTimed(r.destinations.attempts)
+		in.TimedAttempts, in.Attempts = workload.SplitAttempts(r.destinations.attempts, workload.TimedHook)
+		in.ReminderAttempts, in.Attempts = workload.SplitAttempts(in.Attempts, workload.RemindersHook)
 	})
 	r.events.Lock()
 	defer r.events.Unlock()

@@ -195,7 +195,8 @@ func snapshot(a *action) {
 }
 
 // restore loses all disks right after a backup, and builds a new cluster from it. The writers wait meanwhile, because
-// a restore loses the events behind its backup by design. Deliveries go on.
+// a restore loses the events behind its backup by design. Deliveries go on, and the users of queues and reminders wait
+// only from just before the backup until the restore.
 func restore(a *action) {
 	if a.restored.Swap(true) || !a.until("the cluster is healthy before", a.healthy) {
 		return
@@ -208,6 +209,8 @@ func restore(a *action) {
 	}
 	a.stopObserving() // the new cluster uses the same indexes and terms for other entries
 	defer a.observe()
+	resume := a.env.Quiesce()
+	defer resume()
 	var file client.Response
 	if !a.until("a backup is taken", func(ctx context.Context) error {
 		file = a.anyClient().Do(ctx, http.MethodPost, "/v1/cluster/backup", url.Values{"reason": {a.reason()}}, "", nil)
@@ -225,6 +228,7 @@ func restore(a *action) {
 	}
 	a.confirm("from a backup of %d bytes", len(file.Body))
 	releases[0]()
+	resume()
 	time.Sleep(2 * time.Second)
 	for i, h := range a.hosts[1:] {
 		releases[i+1]()

@@ -28,6 +28,7 @@ type plan struct {
 	// These add the fault harness's channels for source offsets and for windows, and a channel that is flooded with poison.
 	Offsets, Timed, Flood bool
 	Queues                bool // adds the fault harness's queues, with their workers
+	Reminders             bool // adds delayed events, which an operator cancels, sends early and replays
 
 	Channels []channel
 	Steps    []step
@@ -107,8 +108,8 @@ func drawPlan(seed uint64) plan {
 		p.Channels = append(p.Channels, c)
 	}
 	p.drawSteps(d, p.drawKinds(d, calm), calm)
-	// A restore ends all receipt handles, and may offer an acknowledged event again.
-	p.Queues = d.oneIn(2) && !p.Tight && !slices.ContainsFunc(p.Steps, func(s step) bool { return strings.Contains(s.Kind, "restore") })
+	p.Queues = d.oneIn(2) && !p.Tight
+	p.Reminders = d.oneIn(3) && !p.Tight && !p.Flood
 	return p
 }
 
@@ -227,7 +228,8 @@ func (p plan) emitters(fits func(channel, emitter) bool) (names []string) {
 func (p plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d nodes for %v, fsync up to %v, scan %v%s\n", p.Nodes, p.Time, p.Fsync, p.Scan,
-		flags(", bucket", p.Bucket, ", keep", p.Keep, ", tight", p.Tight, ", offsets", p.Offsets, ", timed", p.Timed, ", flood", p.Flood, ", queues", p.Queues))
+		flags(", bucket", p.Bucket, ", keep", p.Keep, ", tight", p.Tight, ", offsets", p.Offsets, ", timed", p.Timed, ", flood", p.Flood, ", queues", p.Queues,
+			", reminders", p.Reminders))
 	for _, c := range p.Channels {
 		b.WriteString(c.String())
 	}

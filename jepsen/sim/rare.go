@@ -71,9 +71,22 @@ var evidentStates = map[string]func(check.Input) bool{
 	"a job gave up on events": func(in check.Input) bool {
 		return slices.ContainsFunc(in.Actions, func(a history.Action) bool { return a.Job != nil && a.Job.Failed > 0 })
 	},
-	"a cluster was restored from a backup": func(in check.Input) bool {
-		return slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return f.Kind == "restore" && f.Phase == history.Confirmed })
-	},
+	"a cluster was restored from a backup": wasRestored,
+	"a cluster with queues was restored":   func(in check.Input) bool { return wasRestored(in) && confirmed(history.Receive)(in) },
+	"a delayed event was cancelled":        confirmed(history.Cancel),
+	"a delayed event was sent on request":  confirmed(history.SendNow),
+	"a delayed event was replayed":         confirmed(history.ReplayDelayed),
+}
+
+func wasRestored(in check.Input) bool {
+	return slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return f.Kind == "restore" && f.Phase == history.Confirmed })
+}
+
+// confirmed returns a test for a successful operation of that kind.
+func confirmed(function string) func(check.Input) bool {
+	return func(in check.Input) bool {
+		return slices.ContainsFunc(in.Ops, func(op history.Op) bool { return op.F == function && op.Type == history.OK })
+	}
 }
 
 func receivedAGroup(in check.Input) bool {

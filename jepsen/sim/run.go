@@ -92,7 +92,13 @@ func newRun(p plan, dir string) *run {
 			r.upstreams[c.Name] = newUpstream(r, c)
 		}
 	}
-	r.env = &workload.Env{Clients: r.clients, Clock: r.clock, Dir: filepath.Join(dir, "history"), Seed: p.Seed}
+	r.env = &workload.Env{
+		Clients:          r.clients,
+		Clock:            r.clock,
+		Dir:              filepath.Join(dir, "history"),
+		Seed:             p.Seed,
+		QueuesIgnoreHeld: true, // so that a restore meets messages that wait or are leased
+	}
 	r.observations = made(history.Create[history.Observation](filepath.Join(dir, "observations.jsonl")))
 	r.observer = workload.NewObserver(r.clock, r.observations)
 	receiver := r.net.Start(netip.MustParseAddrPort(destinationAddr).Addr())

@@ -51,8 +51,12 @@ func removeUnless(dir, kept string) {
 // simpler returns the plans that lack one feature, or one channel or emitter that no step needs.
 func simpler(p plan) (all []plan) {
 	for _, flag := range []func(*plan) *bool{
-		func(p *plan) *bool { return &p.Offsets }, func(p *plan) *bool { return &p.Timed },
-		func(p *plan) *bool { return &p.Flood }, func(p *plan) *bool { return &p.Tight }, func(p *plan) *bool { return &p.Queues },
+		func(p *plan) *bool { return &p.Offsets },
+		func(p *plan) *bool { return &p.Timed },
+		func(p *plan) *bool { return &p.Flood },
+		func(p *plan) *bool { return &p.Tight },
+		func(p *plan) *bool { return &p.Queues },
+		func(p *plan) *bool { return &p.Reminders },
 	} {
 		if q := p; *flag(&q) {
 			*flag(&q) = false

@@ -140,6 +140,23 @@ func TestAMistakeInAPlanOrAFlagIsNeitherAPassNorAFailedSeed(t *testing.T) {
 	}
 }
 
+func TestARestoreKeepsThePromisesOfQueuesAndReminders(t *testing.T) {
+	systems.Only(t)
+	p := small(step{At: 5 * time.Second, Kind: "restore", Target: "all"})
+	p.Time = 40 * time.Second
+	p.Queues = true
+	p.Reminders = true
+
+	r := passes(t, p)
+	require.Subset(t, r.Passed, map[string]int{"queues": 1, "reminders": 1})
+	require.Subset(t, r.Reached, []string{
+		"a cluster with queues was restored",
+		"a delayed event was cancelled",
+		"a delayed event was sent on request",
+		"a delayed event was replayed",
+	})
+}
+
 func TestAnEventThatExpiresInALongRunIsNotLost(t *testing.T) {
 	systems.Only(t)
 	p := small()

@@ -110,6 +110,7 @@ func (u *queueUser) replayUntilClosed(ctx context.Context, body string, operator
 
 // replay records one request. Only the status delivered is a definite result, because a failed attempt may have made a copy.
 func (u *queueUser) replay(ctx context.Context, node *client.Client, body, letter string, staysOpen bool) {
+	defer u.env.beginRequest()()
 	op := u.invoke(history.Op{F: history.ReplayTo, Node: node.Node, Channel: replayedQueue, Seen: []history.Seen{{ID: body}}})
 	text, _ := json.Marshal(map[string]any{"ids": []string{letter}, "to": replayedQueue, "copy": staysOpen, "ignore_filter": true}) // its types cannot fail
 	response := node.Do(ctx, http.MethodPost, "/v1/dlq/replay", nil, "application/json", text)

@@ -27,6 +27,11 @@ type Env struct {
 	LastAck atomic.Int64
 	// Held keeps the writers from starting new requests. Probes ignore it.
 	Held atomic.Bool
+	// QueuesIgnoreHeld lets the users of queues go on while Held is set. [Env.Quiesce] still stops them.
+	QueuesIgnoreHeld bool
+
+	quiescing atomic.Bool
+	inFlight  atomic.Int64 // requests between beginRequest and their end
 
 	probes atomic.Int64 // numbers their histories
 
@@ -119,6 +124,29 @@ func (e *Env) think(ctx context.Context, d time.Duration) {
 	pause(ctx, d)
 	for e.Held.Load() && ctx.Err() == nil {
 		pause(ctx, 20*time.Millisecond)
+	}
+}
+
+// Quiesce keeps the users of queues and reminders from changing anything, and returns when their requests in flight
+// have ended. A backup that is taken before resume therefore has everything that was confirmed to them.
+func (e *Env) Quiesce() (resume func()) {
+	e.quiescing.Store(true)
+	for e.inFlight.Load() > 0 {
+		time.Sleep(20 * time.Millisecond)
+	}
+	return func() { e.quiescing.Store(false) }
+}
+
+// beginRequest waits while the clients are quiesced. It polls, because waiting for a mutex would stop virtual time.
+func (e *Env) beginRequest() (end func()) {
+	for {
+		// Count first, so that either Quiesce sees this request, or this request sees Quiesce.
+		e.inFlight.Add(1)
+		if !e.quiescing.Load() {
+			return func() { e.inFlight.Add(-1) }
+		}
+		e.inFlight.Add(-1)
+		time.Sleep(50 * time.Millisecond)
 	}
 }
 

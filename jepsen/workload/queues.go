@@ -76,7 +76,7 @@ func RunQueues(stop, last context.Context, env *Env, operators []*client.Client,
 		r.group.Go(func() { r.play(&queueUser{recorder: rec, queue: r.queue, think: think}) })
 	}
 	senders.Wait()
-	awaitEmpty(env)
+	awaitEmpty(env, slices.Concat([]string{copiesChannel}, queueNames, moveChannels)...)
 	endWork()
 	workers.Wait()
 	var errs []error
@@ -86,15 +86,16 @@ func RunQueues(stop, last context.Context, env *Env, operators []*client.Client,
 	return errors.Join(errs...)
 }
 
-func awaitEmpty(env *Env) {
+// awaitEmpty waits until nothing is pending in the channels.
+func awaitEmpty(env *Env, channels ...string) {
 	ctx, cancel := context.WithTimeout(context.Background(), emptiedWithin)
 	defer cancel()
-	for try, rest := 0, slices.Concat([]string{copiesChannel}, queueNames, moveChannels); len(rest) > 0; try++ {
+	for try, rest := 0, channels; len(rest) > 0; try++ {
 		switch l, err := env.Clients[try%len(env.Clients)].Ledger(ctx, rest[0]); {
 		case err == nil && !slices.ContainsFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Pending > 0 }):
 			rest = rest[1:]
 		case ctx.Err() != nil || len(env.Unsettled()) > 0:
-			env.gaveUp("the workers of " + rest[0])
+			env.gaveUp("the wait for " + rest[0])
 			return
 		default:
 			pause(ctx, 500*time.Millisecond)
@@ -123,6 +124,8 @@ func (u *queueUser) call(ctx context.Context, op history.Op, action string, in m
 	op.Node = node.Node
 	op.Channel = u.queue
 	in["QueueUrl"] = u.queue
+
+	end := u.env.beginRequest()
 	op = u.invoke(op)
 	a := node.SQS(ctx, action, fmt.Sprint(in["MessageBody"]), in, &out)
 	if out.MessageID != "" {
@@ -137,6 +140,8 @@ func (u *queueUser) call(ctx context.Context, op history.Op, action string, in m
 		op.Seen = append(op.Seen, seen)
 	}
 	op = u.complete(op, a)
+	end()
+
 	if a.Outcome != client.Done {
 		pause(ctx, 100*time.Millisecond)
 	}
@@ -144,7 +149,12 @@ func (u *queueUser) call(ctx context.Context, op history.Op, action string, in m
 }
 
 func (u *queueUser) rest(ctx context.Context, most time.Duration) {
-	u.env.think(ctx, time.Duration(u.random.Int64N(int64(most)+1)))
+	d := time.Duration(u.random.Int64N(int64(most) + 1))
+	if u.env.QueuesIgnoreHeld {
+		pause(ctx, d)
+		return
+	}
+	u.env.think(ctx, d)
 }
 
 // send retries each message until it is confirmed, so the order of a group is known.

@@ -36,16 +36,16 @@ func TimedSpec(base string, window, ttl time.Duration) map[string]string {
 	return map[string]string{Timed: channel(Timed, "none", window.String(), "0s", hook(func(string) string { return base }, TimedHook, one, retry))}
 }
 
-// SplitTimed divides attempts into those of TimedHook and all others.
-func SplitTimed(all []destination.Attempt) (timed, others []destination.Attempt) {
+// SplitAttempts divides attempts into those of one emitter and all others.
+func SplitAttempts(all []destination.Attempt, emitter string) (own, others []destination.Attempt) {
 	for _, a := range all {
-		if a.Emitter == TimedHook {
-			timed = append(timed, a)
+		if a.Emitter == emitter {
+			own = append(own, a)
 		} else {
 			others = append(others, a)
 		}
 	}
-	return timed, others
+	return own, others
 }
 
 // Resender writes events to Timed and sends each id twice more: just before its window ends, when it must be a
