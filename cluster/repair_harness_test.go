@@ -257,6 +257,39 @@ func (n *walNode) flip(index uint64) (flipped uint64) {
 	return flipped
 }
 
+// flipHeader flips a bit in the header of an entry on the disk of a stopped node, so that its term and checksum are lost.
+func (n *walNode) flipHeader(index uint64) {
+	n.t.Helper()
+	var found wal.Record
+	require.NoError(n.t, wal.Walk(vfs.OS, n.walDir(), func(r wal.Record) error {
+		if r.Index == index {
+			found = r
+		}
+		return nil
+	}))
+	require.Equal(n.t, index, found.Index)
+	n.flipAt(filepath.Join(n.walDir(), fmt.Sprintf("wal-%020d.seg", found.Segment)), found.Offset)
+}
+
+// appendUncommitted adds commands that no other node has to the log of a stopped node. It returns the index before them.
+func (n *walNode) appendUncommitted(count uint64) (last uint64) {
+	n.t.Helper()
+	l, err := wal.Open(n.walDir(), wal.Config{SegmentBytes: walSegment, MarkInterval: time.Millisecond, Logger: testLogger("")})
+	require.NoError(n.t, err)
+
+	last, err = l.LastIndex()
+	require.NoError(n.t, err)
+	var e raft.Log
+	require.NoError(n.t, l.GetLog(last, &e))
+
+	for i := last + 1; i <= last+count; i++ {
+		data := toyAppendEntry(nil, n.sm.Stamp(), [][]byte{fmt.Appendf(nil, "never %0400d", i)})
+		require.NoError(n.t, l.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogCommand, Data: data}))
+	}
+	require.NoError(n.t, l.Close())
+	return last
+}
+
 func (n *walNode) flipAt(path string, at int64) {
 	n.t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)

@@ -146,16 +146,7 @@ func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 		n := nodes[0]
 		n.start() // alone, so no other node gets its entries
 		n.stop()
-		l, err := wal.Open(n.walDir(), wal.Config{SegmentBytes: walSegment, MarkInterval: time.Millisecond, Logger: testLogger("")})
-		require.NoError(t, err)
-		last, err := l.LastIndex()
-		require.NoError(t, err)
-		var e raft.Log
-		require.NoError(t, l.GetLog(last, &e))
-		for i := last + 1; i <= last+5; i++ {
-			require.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogCommand, Data: toyAppendEntry(nil, 1<<62, [][]byte{fmt.Appendf(nil, "never %0400d", i)})}))
-		}
-		require.NoError(t, l.Close())
+		last := n.appendUncommitted(5)
 		n.flip(last + 4) // its header too, as likely as not
 		n.start()
 		never(t, time.Second, func() bool { return leaderOf(plain[0]) != nil }, "it leads")
@@ -172,6 +163,37 @@ func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 		}
 		requireCommands(t, now, nodes...)
 	})
+}
+
+// A deposed leader's log ends with entries that were never committed, and one of them loses its header. If the repair put
+// the committed entry of that index at the end of the log, Raft would take the stale entries before it for committed too.
+// In the middle of the log, that entry would break the order of terms, and the node could not start.
+func TestRepairNeverPutsACommittedEntryAfterStaleOnes(t *testing.T) {
+	t.Parallel()
+	for name, damaged := range map[string]uint64{"in the middle": 3, "at the end": 5} {
+		bubble.Run(t, name, func(t *testing.T) {
+			nodes, plain := filledNodes(t, 5)
+			deposed := nodes[0]
+			last := deposed.appendUncommitted(5)
+
+			// The others commit different entries at the same indexes.
+			nodes[1].start()
+			nodes[2].start()
+			fill(t, plain[1:], "after", 8)
+			awaitSame(t, plain[1:]...)
+			want := nodes[1].sm.commands()
+
+			// A new leader searches for the last common entry from the end of its log, so it meets the damaged index first.
+			stopAll(nodes)
+			nodes[1].start()
+			nodes[2].start()
+			awaitLeader(t, plain[1:]...)
+
+			deposed.flipHeader(last + damaged)
+			deposed.start()
+			requireCommands(t, want, nodes...)
+		})
+	}
 }
 
 // The node crashes at each step of a successful and of an unsuccessful repair. The next start continues the repair. A

@@ -28,7 +28,7 @@ func (l *Log) whole() error {
 }
 
 // Repair restores lost entries from another node's copies. Unless the damage is
-// Known, the caller must make sure that the copies are committed. Repair(nil)
+// Known, the caller must make sure that the copies are the lost entries. Repair(nil)
 // repairs the damage that cost no entry.
 //
 // Entries may arrive in any order and over several calls, except that an open

@@ -14,10 +14,11 @@ import (
 )
 
 // wanted is a range of entries to fetch, with the evidence to verify them: surviving headers, or a later entry as
-// anchor. A damaged end of the log has neither, so only committed entries are accepted for it.
+// anchor. Without either, as at a damaged end of the log, only entries that both nodes know to be committed are accepted.
 type wanted struct {
 	first, last        uint64
 	anchor, anchorTerm uint64
+	committed          uint64 // this node's log has only committed entries up to here
 	openEnd            bool
 	known              map[uint64]replica.LogDamage
 }
@@ -30,6 +31,7 @@ func (r *Repairer) wantedEntries() ([]wanted, error) {
 		return nil, err
 	}
 	mark, _ := r.replica.WAL.Recovered()
+	committed := r.node.Committed()
 	var out []wanted
 	for i, d := range damage {
 		switch {
@@ -37,11 +39,11 @@ func (r *Repairer) wantedEntries() ([]wanted, error) {
 			continue
 		case d.OpenEnd:
 			if mark >= d.First {
-				out = append(out, wanted{first: d.First, last: mark, openEnd: true})
+				out = append(out, wanted{first: d.First, last: mark, committed: committed, openEnd: true})
 			}
 			continue
 		}
-		w := wanted{first: d.First, last: d.Last}
+		w := wanted{first: d.First, last: d.Last, committed: committed}
 		if d.Known {
 			w.known = map[uint64]replica.LogDamage{d.First: d}
 		}
@@ -143,6 +145,10 @@ func (r *Repairer) putBack(ctx context.Context, entries []*raft.Log, appended bo
 
 // accept returns the entries that are proven to be the lost ones. For an open end it stops at the first gap.
 func (w *wanted) accept(response *repairResponse, from uint64) (good []*raft.Log) {
+	// The peer's word is not enough, because this log may have had an uncommitted entry at that index. A committed entry in
+	// its place would make Raft take the uncommitted ones before it for committed too (the log matching property).
+	committed := min(w.committed, response.committed)
+
 	for _, e := range response.entries {
 		d, known := w.known[e.Index]
 		switch {
@@ -150,7 +156,7 @@ func (w *wanted) accept(response *repairResponse, from uint64) (good []*raft.Log
 		case w.openEnd && e.Index != from+uint64(len(good)):
 			return good
 		case known && (d.Term != e.Term || d.PayloadCRC != payloadCRC(e)):
-		case !known && !response.anchored && e.Index > response.committed:
+		case !known && !response.anchored && e.Index > committed:
 		default:
 			good = append(good, e)
 		}
@@ -168,10 +174,10 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 	if err != nil {
 		return nil, err
 	}
-	out := repairResponse{committed: r.node.Committed(), next: q.from}
-	if q.anchor > 0 {
-		term, err := r.replica.Log.RawTermOf(q.anchor)
-		out.anchored = err == nil && term == q.anchorTerm
+	out := repairResponse{
+		anchored:  r.holdsAnchor(q),
+		committed: r.node.Committed(),
+		next:      q.from,
 	}
 	last, err := r.replica.Log.LastIndex()
 	if err != nil {
@@ -194,8 +200,21 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 		out.entries = append(out.entries, e)
 		out.next = i + 1
 	}
+
+	// A new leader may have replaced the entries while they were read, and then the anchor is gone too.
+	out.anchored = out.anchored && r.holdsAnchor(q)
+
 	if len(out.entries) > 0 {
 		r.logger.Info("sending entries for a repair", "peer", from, "first", out.entries[0].Index, "last", out.entries[len(out.entries)-1].Index)
 	}
 	return out.encode(), nil
+}
+
+// holdsAnchor reports whether the request names an anchor that is in this node's log.
+func (r *Repairer) holdsAnchor(q logRequest) bool {
+	if q.anchor == 0 {
+		return false
+	}
+	term, err := r.replica.Log.RawTermOf(q.anchor)
+	return err == nil && term == q.anchorTerm
 }

@@ -44,7 +44,9 @@ func TestANodeTakesOnlyEntriesThatAreProvenToBeItsLostOnes(t *testing.T) {
 		d := replica.LogDamage{Term: term, PayloadCRC: payloadCRC(&raft.Log{Data: []byte(data)})}
 		return wanted{first: 5, last: 5, known: map[uint64]replica.LogDamage{5: d}}
 	}
-	span, end := wanted{first: 5, last: 7}, wanted{first: 5, last: 7, openEnd: true}
+	span := wanted{first: 5, last: 7, committed: 9}
+	end := wanted{first: 5, last: 7, committed: 9, openEnd: true}
+	maybeStale := wanted{first: 5, last: 7, committed: 5}
 	for name, c := range map[string]struct {
 		wanted   wanted
 		response repairResponse
@@ -52,7 +54,8 @@ func TestANodeTakesOnlyEntriesThatAreProvenToBeItsLostOnes(t *testing.T) {
 	}{
 		"no proof":           {span, repairResponse{committed: 4, entries: entries(5, 6)}, nil},
 		"committed in part":  {span, repairResponse{committed: 6, entries: entries(5, 6, 7)}, entries(5, 6)},
-		"a shared anchor":    {span, repairResponse{anchored: true, entries: entries(4, 5, 7, 8)}, entries(5, 7)},
+		"only on the peer":   {maybeStale, repairResponse{committed: 9, entries: entries(5, 6, 7)}, entries(5)},
+		"a shared anchor":    {maybeStale, repairResponse{anchored: true, entries: entries(4, 5, 7, 8)}, entries(5, 7)},
 		"the same header":    {header(2, "x"), repairResponse{entries: entries(5)}, entries(5)},
 		"another term":       {header(1, "x"), repairResponse{anchored: true, committed: 9, entries: entries(5)}, nil},
 		"another payload":    {header(2, "y"), repairResponse{anchored: true, committed: 9, entries: entries(5)}, nil},
@@ -104,6 +107,32 @@ func TestAPeerConfirmsOnlyAnAnchorThatItHolds(t *testing.T) {
 	}
 }
 
+// overwrittenLog is a termLog whose entries are replaced by those of term 3 after the first read.
+type overwrittenLog struct {
+	termLog
+	reads uint64
+}
+
+func (l *overwrittenLog) GetLog(index uint64, e *raft.Log) error {
+	*e = raft.Log{Index: index, Term: 2 + min(l.reads, 1)}
+	l.reads++
+	return nil
+}
+
+func TestAPeerConfirmsNoAnchorThatALeaderReplacesDuringTheRequest(t *testing.T) {
+	r := repairerOf()
+	r.replica.Log = hraft.NewLogStore(&overwrittenLog{})
+
+	q := logRequest{from: 5, to: 5, anchor: 7, anchorTerm: 2}
+	b, err := r.serveLogRead(t.Context(), "n2", q.encode())
+	require.NoError(t, err)
+	got, err := decodeRepairResponse(b)
+	require.NoError(t, err)
+
+	require.Equal(t, []*raft.Log{{Index: 5, Term: 3}}, got.entries)
+	require.False(t, got.anchored)
+}
+
 func TestANodeAnchorsEachLossAtTheFirstKnownEntryAfterIt(t *testing.T) {
 	known := replica.LogDamage{First: 6, Last: 6, Known: true, Term: 1}
 	got, err := repairerOf(
@@ -112,10 +141,10 @@ func TestANodeAnchorsEachLossAtTheFirstKnownEntryAfterIt(t *testing.T) {
 	).wantedEntries()
 	require.NoError(t, err)
 	require.Equal(t, []wanted{
-		{first: 4, last: 5, anchor: 6, anchorTerm: 1},
-		{first: 6, last: 6, anchor: 8, anchorTerm: 2, known: map[uint64]replica.LogDamage{6: known}},
-		{first: 7, last: 7, anchor: 8, anchorTerm: 2},
-		{first: 9, last: 9},
-		{first: 10, last: 10, openEnd: true},
+		{first: 4, last: 5, committed: 4, anchor: 6, anchorTerm: 1},
+		{first: 6, last: 6, committed: 4, anchor: 8, anchorTerm: 2, known: map[uint64]replica.LogDamage{6: known}},
+		{first: 7, last: 7, committed: 4, anchor: 8, anchorTerm: 2},
+		{first: 9, last: 9, committed: 4},
+		{first: 10, last: 10, committed: 4, openEnd: true},
 	}, got)
 }
