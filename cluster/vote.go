@@ -92,8 +92,8 @@ func (v *voteGuard) mayStand() bool {
 }
 
 // lastResort is the exception for a node in doubt. It may vote if the voters without doubt are no majority, all
-// voters have responded, and none has a better log than the candidate. The candidate then holds every entry that
-// survives anywhere, so waiting would bring nothing back.
+// voters have responded, and none has a better log than the candidate. The candidate then holds every committed
+// entry that a voter without doubt has, and waiting would bring no better candidate.
 func (v *voteGuard) lastResort(candidate replica.Position) error {
 	if own, err := v.replica.LogEnd(); err != nil || own.After(candidate) {
 		return errors.New("its own log may be ahead of the candidate's")

@@ -1,0 +1,199 @@
+package repair_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/systems"
+)
+
+// These tests search the model in model_rules_test.go. Run them with -v to see the number of states and the traces.
+
+func TestModelKeepsItsPromises(t *testing.T) {
+	requireSafe(t, model{terms: 2, entries: 1, faults: 2})
+	if systems.Race() { // a search has one goroutine, so the race detector only slows it down
+		return
+	}
+	requireSafe(t, model{terms: 2, entries: 2, faults: 1})
+}
+
+func TestModelKeepsItsPromisesWithinLargerBounds(t *testing.T) {
+	systems.Only(t)
+	requireSafe(t, model{terms: 3, entries: 3, faults: 1})
+	requireSafe(t, model{terms: 3, entries: 2, faults: 2})
+}
+
+// Each case has the smallest bounds that show the violation. Where the rule matters even if no vote is ever lost, the case
+// keeps the votes, so that its trace shows the more likely accident.
+func TestModelNeedsItsRules(t *testing.T) {
+	for _, c := range []struct {
+		model model
+		want  outcome
+	}{
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{cutRaisesDoubt}}, entryLost},
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{lostEndRaisesDoubt}}, entryLost},
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{doubtIsDurable}}, entryLost},
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{damageStillCounts}}, entryLost},
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{noVoteInDoubt}}, entryLost},
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{noStandingInDoubt}}, entryLost},
+		{model{terms: 2, entries: 1, faults: 2, keepsVotes: true, without: []rule{resortNeedsBestLog}}, entryLost},
+
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{headerMatches}}, entryReplaced},
+		{model{terms: 2, entries: 2, faults: 1, keepsVotes: true, without: []rule{anchorMatches}}, entryReplaced},
+		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{committedOnPeer}}, entryReplaced},
+		{model{terms: 2, entries: 2, faults: 1, keepsVotes: true, without: []rule{committedHere}}, entryReplaced},
+
+		{model{terms: 2, entries: 1, faults: 1, without: []rule{oldVoteIsRejected}}, twoLeaders},
+		{model{terms: 2, entries: 1, faults: 1, without: []rule{barrierIsNew}}, twoLeaders},
+		{model{terms: 2, entries: 1, faults: 1, without: []rule{resortOnlyIfNeeded}}, twoLeaders},
+
+		// These two rules stand in for each other (TestModelOfThreeNodesIsSafeWithoutSomeRules).
+		{model{terms: 2, entries: 2, faults: 1, keepsVotes: true, without: []rule{barrierIsCommitted, barrierIsHeld}}, entryLost},
+	} {
+		t.Run(fmt.Sprint(c.model.without), func(t *testing.T) {
+			if systems.Race() && c.model.entries > 1 {
+				systems.RunsWith(t, "test, because the race detector slows the search down")
+			}
+			requireViolation(t, c.model, c.want)
+		})
+	}
+}
+
+// With three nodes, a barrier that the node in doubt holds is on a majority, and one that is committed without it is on
+// both other nodes. So either half of that rule is enough, but this argument does not carry over to five nodes. Within these
+// bounds, the barrier's term need not be compared either. The comparison with the state only limits the harm when an
+// election of last resort loses entries, and the model's runs end there.
+func TestModelOfThreeNodesIsSafeWithoutSomeRules(t *testing.T) {
+	systems.Only(t)
+	requireSafe(t, model{terms: 3, entries: 2, faults: 1, without: []rule{barrierIsHeld}})
+	requireSafe(t, model{terms: 3, entries: 2, faults: 1, without: []rule{barrierIsCommitted, barrierTermMatches}})
+	requireSafe(t, model{terms: 2, entries: 2, faults: 2, without: []rule{resortCoversState}})
+}
+
+// These are the faults that the cluster does not survive (DESIGN 4.6).
+func TestModelNeedsItsAssumptions(t *testing.T) {
+	for assumption, want := range map[rule]outcome{
+		voteLossLeavesTrace:   twoLeaders,
+		noEarlierLeader:       entryReplaced,
+		noResortAfterVoteLoss: twoLeaders,
+	} {
+		t.Run(string(assumption), func(t *testing.T) {
+			requireViolation(t, model{terms: 2, entries: 1, faults: 2, without: []rule{assumption}}, want)
+		})
+	}
+}
+
+// A model in which nothing can happen would be safe too. These runs lie within the bounds of the searches above.
+func TestModelRecoversFromFaults(t *testing.T) {
+	firstCommit := []string{
+		"n1 wins term 1 with the vote of n2",
+		"n1 appends an entry",
+		"n1 replicates to n2",
+		"n1 replicates to n2",
+	}
+
+	for name, c := range map[string]struct {
+		model model
+		run   []string
+		want  string
+	}{
+		"a node starts with damage, leads, and repairs it later": {
+			model: model{terms: 2, entries: 2, faults: 1},
+			run: []string{
+				"n1 appends an entry",
+				"n1 replicates to n2",
+				"n2 has the header of entry 1 damaged",
+				"n2 restarts without its state",
+				"n2 wins term 2 with the vote of n3",
+				"n2 repairs entry 1 from n1",
+				"n2 replicates to n3",
+			},
+			want: "[t1 [1* 1*] leads t2 [1 1] leads t2 [1]]",
+		},
+		"a node repairs its end, leaves doubt, leads and commits": {
+			model: model{terms: 3, entries: 3, faults: 1},
+			run: []string{
+				"n2 loses its log from entry 1 and falls back to term 0",
+				"n2 repairs its lost end from n1",
+				"n2 asks for a barrier from n1",
+				"n1 replicates to n2",
+				"n2 ends its doubt",
+				"n2 wins term 2 with the vote of n1",
+				"n2 appends an entry",
+				"n2 replicates to n1",
+			},
+			want: "[t2 [1* 1* 2] t2 [1* 1* 2*] leads t0 []]",
+		},
+		"a majority is in doubt, and the best log leads": {
+			model: model{terms: 3, entries: 2, faults: 2},
+			run: []string{
+				"n1 replicates to n3",
+				"n1 has the payload of entry 1 damaged",
+				"n1 restarts and cuts its log at entry 1",
+				"n2 loses its log from entry 1",
+				"n3 wins term 2 with the vote of n1",
+				"n1 asks for a barrier from n3",
+				"n3 replicates to n1",
+				"n3 replicates to n1",
+				"n1 ends its doubt",
+			},
+			want: "[t2 [1* 2] t1 [] in doubt t2 [1* 2*] leads]",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := requireRun(t, c.model, slices.Concat(firstCommit, c.run))
+			require.Equal(t, running, w.outcome)
+			require.Equal(t, c.want, fmt.Sprint(w.nodes))
+		})
+	}
+}
+
+// The best log need not have every entry that survives. Here two nodes lose the entry that committed an earlier one, so an
+// uncommitted entry of a term in between wins (figure 8 of the Raft paper).
+func TestModelCanLoseAnIntactEntryInAnElectionOfLastResort(t *testing.T) {
+	w := requireRun(t, model{terms: 4, entries: 2, faults: 2}, []string{
+		"n1 wins term 1 with the vote of n2",
+		"n1 appends an entry",
+		"n3 wins term 2 with the vote of n2",
+		"n3 appends an entry",
+		"n1 wins term 3 with the vote of n2",
+		"n1 appends an entry",
+		"n1 replicates to n2",
+		"n1 replicates to n2",
+		"n1 loses its log from entry 2",
+		"n2 loses its log from entry 2",
+		"n3 wins term 4 with the vote of n2",
+	})
+	require.Equal(t, lostWithAlarm, w.outcome)
+	require.True(t, w.nodes[0].canRead(1) && w.nodes[1].canRead(1))
+}
+
+func requireSafe(t *testing.T, m model) {
+	t.Helper()
+	found := m.search()
+	t.Logf("%+v: %d states", m, found.states)
+	if found.violation != running {
+		requireRun(t, m, found.run)
+		t.Fatal(found.violation)
+	}
+}
+
+func requireViolation(t *testing.T, m model, want outcome) {
+	t.Helper()
+	found := m.search()
+	t.Logf("%v after %d steps (%d states)", found.violation, len(found.run), found.states)
+	requireRun(t, m, found.run)
+	require.Equal(t, want.String(), found.violation.String())
+}
+
+// requireRun takes the named steps, and logs their trace.
+func requireRun(t *testing.T, m model, run []string) world {
+	t.Helper()
+	w, trace, err := m.replay(run)
+	t.Log("\n" + trace)
+	require.NoError(t, err)
+	return w
+}
