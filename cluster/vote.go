@@ -182,7 +182,7 @@ func (v *voteGuard) endDoubt(why string) {
 	v.alarmed = false
 	v.mu.Unlock()
 	if alarmed && v.cfg.Audit != nil {
-		v.cfg.Audit("cluster.elect-in-doubt", "too many voters were in doubt for a normal election, so the longest log leads; entries that only damaged copies held are lost")
+		v.cfg.Audit("cluster.elect-in-doubt", "too many voters were in doubt for a normal election, so the longest log leads; entries that the damaged logs had acknowledged may be lost")
 	}
 	v.view.changed.Fire()
 }

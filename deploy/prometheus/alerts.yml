@@ -57,7 +57,7 @@ groups:
           severity: critical
         annotations:
           summary: "Nodes in doubt elected the longest log"
-          description: "Several disks were damaged at once, and {{ $labels.instance }} voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
+          description: "Several disks were damaged at once, and {{ $labels.instance }} voted although its log may be incomplete. Entries that the damaged nodes had acknowledged may be lost."
           runbook: docs/operate/alerts.md#penstockelectedindoubt
       - alert: PenstockBucketTakeOvers
         expr: "max by (instance) (changes(penstock_bucket_epoch[15m])) > 4"

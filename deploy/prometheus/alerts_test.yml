@@ -362,7 +362,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
-              description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
+              description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that the damaged nodes had acknowledged may be lost."
               runbook: docs/operate/alerts.md#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt fires when it was so at the first scrape
@@ -378,7 +378,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
-              description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
+              description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that the damaged nodes had acknowledged may be lost."
               runbook: docs/operate/alerts.md#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt is quiet

@@ -52,7 +52,7 @@ var metricConditions = []condition{
 	{
 		kind: "elected-in-doubt", severity: apitype.Critical, holds: rose("cluster_doubt_elections_total", 24*time.Hour),
 		title:       "{node} has voted although its log may be incomplete",
-		consequence: "Entries that existed only on damaged disks are lost.",
+		consequence: "Entries that the damaged nodes had acknowledged may be lost.",
 		remedy:      "Let the producers send their latest events again.",
 		command:     "penstock audit",
 	},
