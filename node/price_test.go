@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math"
 	"net/http"
 	"net/url"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -123,15 +121,21 @@ func (c costly) text(route string) string {
 	return pathParameter.ReplaceAllLiteralString(route, c.parameter) + "?" + c.query + " HTTP/1.1\r\nHost: localhost\r\n" + c.header + "\r\n" + c.body
 }
 
-func processCPU(t *testing.T) time.Duration {
-	var usage syscall.Rusage
-	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-}
+// work is what the process allocates for each microsecond that a caller pays. Allocations stand in for CPU time, because
+// parsers allocate for each item that they find, and because the count is the same on every machine.
+type work struct{ objects, bytes float64 }
 
-// workByPrice sends a request on a new connection. It returns the CPU time of the process, divided by what the caller paid.
-func workByPrice(t *testing.T, n *Node, address string, request []byte) float64 {
-	paid, used := n.listeners[0].Charged(), processCPU(t)
+// mostWork leaves room above the most expensive requests, which allocate about 0.9 objects or 300 bytes.
+var mostWork = work{objects: 1.25, bytes: 500}
+
+func (w work) exceeds(limit work) bool { return w.objects > limit.objects || w.bytes > limit.bytes }
+
+// workByPrice sends a request on a new connection, and compares the allocations with what the caller paid.
+func workByPrice(t *testing.T, n *Node, address string, request []byte) work {
+	var before, after runtime.MemStats
+	charged := n.listeners[0].Charged()
+	runtime.ReadMemStats(&before)
+
 	c := bubble.Dial(t, address)
 	go func() {
 		for part := range slices.Chunk(request, 64<<10) { // the node may respond and close before the end
@@ -142,38 +146,34 @@ func workByPrice(t *testing.T, n *Node, address string, request []byte) float64 
 	if response, err := http.ReadResponse(bufio.NewReader(c), nil); err == nil {
 		_, _ = io.Copy(io.Discard, response.Body)
 	}
-	used = processCPU(t) - used
 	require.NoError(t, c.Close())
 	time.Sleep(10 * time.Millisecond) // the node sees the end, and the budget recovers
 	synctest.Wait()
-	return float64(used) / float64(n.listeners[0].Charged()-paid)
+
+	runtime.ReadMemStats(&after)
+	paid := float64((n.listeners[0].Charged() - charged).Microseconds())
+	return work{
+		objects: float64(after.Mallocs-before.Mallocs) / paid,
+		bytes:   float64(after.TotalAlloc-before.TotalAlloc) / paid,
+	}
 }
 
-// The test counts CPU time, which other processes do not add to, and takes the best of several tries. A slow machine raises
-// the limit through the control, which is the cheapest request.
+// leastWorkByPrice repeats a request that seems too expensive, because the node's timers and cold caches allocate too.
+func leastWorkByPrice(t *testing.T, n *Node, address string, request []byte) work {
+	least := workByPrice(t, n, address, request)
+	for try := 0; try < 8 && least.exceeds(mostWork); try++ {
+		time.Sleep(time.Second) // refills the budget, so that no timer runs while the request waits for its turn
+		again := workByPrice(t, n, address, request)
+		least = work{objects: min(least.objects, again.objects), bytes: min(least.bytes, again.bytes)}
+	}
+	return least
+}
+
 func TestNoRequestWithoutACredentialCostsMuchMoreThanItsPrice(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // idle threads would spin
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each thread would fill its own pools
 	bubble.Test(t, func(t *testing.T) {
 		n, r := startForPrices(t)
 		routes := allRoutes(t, r)
-		best := func(address, request string, enough float64) float64 {
-			least := workByPrice(t, n, address, []byte(request))
-			for try := 0; try < 8 && least > enough; try++ {
-				time.Sleep(time.Second) // so the request waits for nothing, while the node's timers would run
-				least = min(least, workByPrice(t, n, address, []byte(request)))
-			}
-			return least
-		}
-		control := math.Inf(1)
-		for range 10 { // the first tries are cold
-			control = min(control, best(n.cfg.Node.HTTP, costly{}.text("GET /healthz"), 0))
-		}
-		limit := max(1.5, 4*control)
-		if systems.Race() { // the detector slows parsing far more than the control, so this run looks only for races
-			limit = math.Inf(1)
-		}
-		t.Logf("the control costs %.2f times its price", control)
-
 		requests := costlyRequests(t)
 		walk := func(address string, routes []string, header string) {
 			for _, route := range routes {
@@ -185,8 +185,10 @@ func TestNoRequestWithoutACredentialCostsMuchMoreThanItsPrice(t *testing.T) {
 					if !strings.Contains(c.header, "Authorization") {
 						c.header += header
 					}
-					if got := best(address, c.text(route), limit); got > limit {
-						t.Errorf("%s with %s costs %.1f times its price, want at most %.1f", route, name, got, limit)
+
+					got := leastWorkByPrice(t, n, address, []byte(c.text(route)))
+					if got.exceeds(mostWork) && !systems.Race() { // the race detector changes what is allocated
+						t.Errorf("%s with %s allocates %+v for each microsecond of its price, want at most %+v", route, name, got, mostWork)
 					}
 				}
 			}

@@ -68,13 +68,13 @@ func limitHead(next http.Handler) http.Handler {
 	})
 }
 
-// fieldPunctuation is what a header field counts for by itself, because it takes an entry in a map.
+// fieldPunctuation is what a header field or a query parameter counts for by itself, because it takes an entry in a map.
 const fieldPunctuation = 8
 
 // punctuation counts the bytes of the target and of the header's values that are neither letters nor digits. Each may
 // begin an item of a list, or need escaping. So the work of any parser of the head follows this number.
 func punctuation(r *http.Request) int {
-	n := punctuationIn(r.RequestURI)
+	n := punctuationIn(r.RequestURI) + fieldPunctuation*strings.Count(r.URL.RawQuery, "&")
 	for _, values := range r.Header {
 		for _, value := range values {
 			n += fieldPunctuation + punctuationIn(value)
