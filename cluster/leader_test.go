@@ -292,6 +292,43 @@ func TestLeaderLostAfterTheSendIsUnknown(t *testing.T) {
 	})
 }
 
+func TestWritesResumeWithinThreeSecondsOfALeadersCrash(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "before", nodes...)
+		awaitSame(t, nodes...)
+
+		leader := awaitLeader(t, nodes...)
+		crashed := time.Now()
+		leader.stop()
+		commit(t, "after", otherNodes(nodes, leader)...)
+		require.Less(t, time.Since(crashed), 3*time.Second)
+	})
+}
+
+func TestWritesResumeWithinTwoSecondsOfAPlannedChangeOfLeader(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(context.Context, *testNode) error{
+		"transfer": func(ctx context.Context, leader *testNode) error { return leader.c.Transfer(ctx) },
+		"removal":  func(ctx context.Context, leader *testNode) error { return leader.c.Remove(ctx, leader.id, true) },
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			nodes := newTestNodes(t, 3)
+			startAll(nodes)
+			commit(t, "before", nodes...)
+			time.Sleep(10 * time.Second) // the leader hears that all voters are healthy
+
+			leader := awaitLeader(t, nodes...)
+			began := time.Now()
+			require.NoError(t, change(within(t, 10*time.Second), leader))
+			commit(t, "after", otherNodes(nodes, leader)...)
+			require.Less(t, time.Since(began), 2*time.Second)
+		})
+	}
+}
+
 // A leader whose disk hangs falls silent and loses its lease, so the others elect a new one.
 func TestLeaderWithAHangingWriteIsReplaced(t *testing.T) {
 	t.Parallel()
@@ -309,8 +346,8 @@ func TestLeaderWithAHangingWriteIsReplaced(t *testing.T) {
 		others := otherNodes(nodes, leader)
 		began := time.Now()
 		next := awaitLeader(t, others...)
-		require.Less(t, time.Since(began), 4*time.Second)
 		next.propose(t, "b")
+		require.Less(t, time.Since(began), 3*time.Second)
 		lost := leader.c.Lease().Lost()
 		select {
 		case <-lost:
