@@ -66,7 +66,7 @@ func problem(w http.ResponseWriter, status int, kind, detail string) {
 
 func connect(t *testing.T, addresses ...string) *Client {
 	t.Helper()
-	c, err := New(Config{Addresses: addresses, Timeout: 2 * time.Second})
+	c, err := New(Config{Addresses: addresses, Timeout: time.Minute})
 	noError(t, err)
 	t.Cleanup(c.Close)
 	return c
@@ -177,7 +177,7 @@ func TestOverloadIsRetryableAndSaysWhen(t *testing.T) {
 	holds(t, !Unknown(err))
 	equal(t, 2*time.Second, RetryAfter(err))
 	equal(t, time.Duration(0), RetryAfter(io.EOF))
-	holds(t, parseRetryAfter(time.Now().Add(time.Minute).UTC().Format(http.TimeFormat)) > 50*time.Second)
+	holds(t, parseRetryAfter(time.Now().Add(time.Hour).UTC().Format(http.TimeFormat)) > 50*time.Minute)
 }
 
 func TestReadsTryEveryNode(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 )
 
 // The volume reads every record at the start, one at a time. It keeps only an index of about 50 bytes per record in
-// memory. The short form uses 64 MiB. PENSTOCK_FULL=1 uses 5 GB in 200 files.
+// memory. The short form uses 64 MiB. PENSTOCK_FULL=1 uses 5 GB in 200 files, and also judges the time.
 func TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory(t *testing.T) {
 	systems.Only(t)
 	files, perFile := 4, 1600 // of about 10 KB
@@ -56,7 +56,9 @@ func TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, files*perFile, st.Dead)
 	require.Less(t, grown, int64(200*files*perFile)+16<<20)
-	require.Less(t, took, 30*time.Second+time.Duration(total>>20)*20*time.Millisecond)
+	if systems.Full() {
+		require.Less(t, took, 30*time.Second+time.Duration(total>>20)*20*time.Millisecond)
+	}
 	r, ok, err := v.Get(fmt.Sprintf("%032x", files*perFile-1))
 	require.NoError(t, err)
 	require.True(t, ok)

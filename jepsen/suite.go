@@ -85,11 +85,11 @@ func onBucket(name string, least time.Duration, tune func(*runner.Options)) scen
 	}}
 }
 
-// slow fits the machines of continuous integration: what must not be seen stays the same, what must come back may take twice
-// as long, and as little as ten events a second say something.
+// slow fits the machines of continuous integration: what must not be seen stays the same, but what must come back may take
+// four times as long, so that only a hang misses a limit. As little as ten events a second say something.
 func slow(o *runner.Options) {
 	if o.Patience == 0 {
-		o.Patience = 2
+		o.Patience = 4
 	}
 	o.MinAcks = 10 * int(o.Time.Seconds())
 }

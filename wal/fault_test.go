@@ -27,7 +27,7 @@ func failing(t *testing.T) (l *Log, mem *memfs.FS, fsys *errfs.FS, fatals *atomi
 	mem = memfs.New()
 	fsys, fatals = errfs.Wrap(mem, nil), new(atomic.Int32)
 	cfg := testConfig(t, fsys)
-	cfg.StallTimeout = 10 * time.Second
+	cfg.StallTimeout = time.Minute
 	cfg.Fatal = func(error) { fatals.Add(1) }
 	l, err := Open(testDir, cfg)
 	require.NoError(t, err)

@@ -32,7 +32,7 @@ func recycled(t *testing.T, fsys vfs.FS) (*Log, *model) {
 	l.SetFloor(m.last)
 	require.NoError(t, l.DeleteRange(1, m.last-1))
 	m.floor, m.allowed = m.last, m.last-1
-	require.Eventually(t, func() bool { return testutil.ToFloat64(l.metrics.recycled) > 0 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return testutil.ToFloat64(l.metrics.recycled) > 0 }, time.Minute, time.Millisecond)
 	for !l.tailIsRecycled(t) {
 		store(1, 7000)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -594,34 +595,31 @@ func TestSegmentDroppedDuringItsRepairIsNotRecycled(t *testing.T) {
 
 // A repair used to take one turn for all segments, so the node was silent until it ended.
 func TestARunningNodeAppendsBetweenTwoSegmentsOfARepair(t *testing.T) {
-	fsys := memfs.New()
-	m, lost := fourSegments(t, fsys)
-	wrapped := errfs.Wrap(fsys, func(errfs.Op) error { return nil })
-	l := openDamaged(t, wrapped)
-	defer l.Close()
-	next := entries(m.last+1, m.last+1, 1, 100)
-	stored := make(chan error, 1)
-	between := false
-	wrapped.Set(func(op errfs.Op) error {
-		switch {
-		case op.Kind == errfs.Rename && filepath.Base(op.Path) == repairName(2):
-			go func() { stored <- l.StoreLogs(next) }()
-			time.Sleep(500 * time.Millisecond) // lets the append queue up, also on a busy machine
-		case op.Kind == errfs.Open && filepath.Base(op.Path) == repairName(3)+tmpSuffix:
-			// The append has had its turn, but its goroutine may not have reported yet.
-			select {
-			case err := <-stored:
-				stored <- err
-				between = true
-			case <-time.After(5 * time.Second):
+	synctest.Test(t, func(t *testing.T) {
+		fsys := memfs.New()
+		m, lost := fourSegments(t, fsys)
+		wrapped := errfs.Wrap(fsys, func(errfs.Op) error { return nil })
+		l := openDamaged(t, wrapped)
+		defer l.Close()
+		next := entries(m.last+1, m.last+1, 1, 100)
+		stored := make(chan error, 1)
+		between := false
+		wrapped.Set(func(op errfs.Op) error {
+			switch {
+			case op.Kind == errfs.Rename && filepath.Base(op.Path) == repairName(2):
+				go func() { stored <- l.StoreLogs(next) }()
+				synctest.Wait() // lets the append queue up
+			case op.Kind == errfs.Open && filepath.Base(op.Path) == repairName(3)+tmpSuffix:
+				synctest.Wait() // the append has had its turn, but may not have reported yet
+				between = len(stored) == 1
 			}
-		}
-		return nil
+			return nil
+		})
+		require.NoError(t, l.Repair(lost))
+		require.NoError(t, <-stored)
+		require.True(t, between)
+		require.Empty(t, l.Damage())
 	})
-	require.NoError(t, l.Repair(lost))
-	require.NoError(t, <-stored)
-	require.True(t, between)
-	require.Empty(t, l.Damage())
 }
 
 // The new file is not part of the log yet, so a full disk does not fail the log. Once there is space, the repair

@@ -30,7 +30,7 @@ func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 		require.NoError(t, err)
 		stats := func(ok func(Stats) bool, what string) {
 			t.Helper()
-			require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
+			require.Eventually(t, func() bool { return ok(l.Stats()) }, time.Minute, time.Millisecond, what)
 		}
 		stats(func(s Stats) bool { return s.ReserveBytes == cfg.ReserveBytes && s.Spares == 1 }, "ready")
 		require.False(t, l.Stats().LowWater)
@@ -84,7 +84,7 @@ func TestWriterThatNeedsASegmentGetsTheReserve(t *testing.T) {
 			require.Eventually(t, func() bool {
 				s := l.Stats()
 				return s.ReserveBytes > 0 && s.Spares > 0
-			}, 5*time.Second, time.Millisecond)
+			}, time.Minute, time.Millisecond)
 			blind.Store(true)
 			fsys.Set(func(op errfs.Op) error {
 				if op.Kind == errfs.Other && op.Path == testDir && blind.Load() {
@@ -92,7 +92,7 @@ func TestWriterThatNeedsASegmentGetsTheReserve(t *testing.T) {
 				}
 				return nil
 			})
-			require.Eventually(t, func() bool { return l.Stats().FreeBytes == -1 }, 5*time.Second, time.Millisecond)
+			require.Eventually(t, func() bool { return l.Stats().FreeBytes == -1 }, time.Minute, time.Millisecond)
 			mem.SetCapacity(used(t, mem))
 			for l.Stats().ReserveBytes > 0 {
 				require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, size)))
@@ -114,7 +114,7 @@ func TestSpaceNeededByOtherFilesRaisesTheLowWaterMark(t *testing.T) {
 		require.NoError(t, err)
 		stats := func(what string, ok func(Stats) bool) {
 			t.Helper()
-			require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
+			require.Eventually(t, func() bool { return ok(l.Stats()) }, time.Minute, time.Millisecond, what)
 		}
 		stats("ready", func(s Stats) bool { return s.ReserveBytes > 0 && s.Spares == 1 })
 		mem.SetCapacity(used(t, mem) + 5*cfg.SegmentBytes)
@@ -147,7 +147,7 @@ func rejectedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats
 	require.NoError(t, err)
 	stats = func(what string, ok func(Stats) bool) {
 		t.Helper()
-		require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
+		require.Eventually(t, func() bool { return ok(l.Stats()) }, time.Minute, time.Millisecond, what)
 	}
 	stats("ready", func(s Stats) bool { return s.Spares > 0 && s.FreeBytes > 0 })
 	require.False(t, l.Stats().LowWater)
@@ -232,7 +232,7 @@ func TestOnAFullDiskDroppedSegmentsAreNotKept(t *testing.T) {
 		for l.Stats().Segments < 8 {
 			require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
 		}
-		require.Eventually(t, func() bool { return l.Stats().Spares == 1 }, 5*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool { return l.Stats().Spares == 1 }, time.Minute, time.Millisecond)
 		l.space.low.Store(true)
 		last := l.Stats().Last
 		l.SetFloor(last)

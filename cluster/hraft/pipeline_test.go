@@ -54,7 +54,7 @@ func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 			select {
 			case err := <-failed:
 				require.Error(t, err)
-			case <-time.After(5 * time.Second):
+			case <-time.After(time.Minute):
 				require.Fail(t, "the sender hangs")
 			}
 		})

@@ -43,7 +43,7 @@ func greet(t *testing.T, dialler, acceptor *gossip.Keyring, h Header, allowed fu
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer far.Close()
-		far.SetDeadline(time.Now().Add(5 * time.Second))
+		far.SetDeadline(time.Now().Add(time.Minute))
 		g.header, _, g.accepted = receive(far, acceptor, allowed)
 	})
 	_, g.dialled = introduce(near, dialler, h)
@@ -133,7 +133,7 @@ func TestProofCannotBeReused(t *testing.T) {
 	// attempt opens a connection with the given bytes, and derives its response from the acceptor's bytes.
 	attempt := func(opening []byte, respond func(nonce, proof []byte) []byte) error {
 		near, far := tcpPair(t)
-		far.SetDeadline(time.Now().Add(5 * time.Second))
+		far.SetDeadline(time.Now().Add(time.Minute))
 		go func() { _, _, err := receive(far, keys, anyHeader); far.Close(); done <- err }()
 		_, err := near.Write(opening)
 		require.NoError(t, err)

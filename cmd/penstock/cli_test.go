@@ -342,7 +342,7 @@ func TestSendEndsWhileItWaitsForInput(t *testing.T) {
 	select {
 	case code := <-ended:
 		require.Equal(t, exitFailed, code, "send drops the input that it had read")
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		require.Fail(t, "send still waits for input")
 	}
 }

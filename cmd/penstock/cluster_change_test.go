@@ -16,10 +16,11 @@ import (
 )
 
 // members is a fake node. It responds to the first membership change with an unknown outcome, and rejects a second. It
-// applies the change later, if at all.
+// applies the change after the first poll of its members, if at all.
 type members struct {
 	asked   atomic.Int64
 	present atomic.Bool
+	pending atomic.Bool // the change has been accepted, but is not visible yet
 	makes   bool
 }
 
@@ -30,13 +31,16 @@ func (m *members) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			list += `,{"id":"n4","suffrage":"nonvoter"}`
 		}
 		fmt.Fprintf(w, `{"leader":"n1","members":[%s]}`, list)
+		if m.pending.Swap(false) {
+			m.present.Store(!m.present.Load())
+		}
 		return
 	}
 	status, kind, committed := 504, "unknown-outcome", "unknown"
 	if m.asked.Add(1) > 1 {
 		status, kind, committed = 409, "conflict", "no"
 	} else if m.makes {
-		time.AfterFunc(500*time.Millisecond, func() { m.present.Store(!m.present.Load()) })
+		m.pending.Store(true)
 	}
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
@@ -46,9 +50,6 @@ func (m *members) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // After an unknown outcome the command polls the members. A retry would be rejected, and would not reveal the first
 // outcome.
 func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
-	before := patience
-	patience = 2 * time.Second
-	defer func() { patience = before }()
 	for _, c := range []struct {
 		name    string
 		present bool
@@ -61,6 +62,9 @@ func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
 	} {
 		for _, makes := range []bool{true, false} {
 			t.Run(fmt.Sprint(c.name, " is made: ", makes), func(t *testing.T) {
+				if !makes { // only these cases wait until the command gives up
+					shorten(t, &patience, 100*time.Millisecond)
+				}
 				m := &members{makes: makes}
 				m.present.Store(c.present)
 				n := httptest.NewServer(m)

@@ -154,7 +154,7 @@ func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
 	(&notifier{}).ready() // no service manager is listening
 	var got []string
 	b := make([]byte, 256)
-	require.NoError(t, l.SetReadDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, l.SetReadDeadline(time.Now().Add(time.Minute)))
 	for range 4 {
 		k, err := l.Read(b)
 		require.NoError(t, err)
@@ -187,13 +187,13 @@ func TestTheWatchdogIsFedWhileThereIsProgress(t *testing.T) {
 	}
 	for range 2 {
 		checks <- nil
-		require.Equal(t, "WATCHDOG=1", told(10*time.Second))
+		require.Equal(t, "WATCHDOG=1", told(time.Minute))
 	}
 	checks <- errors.New("stuck")
 	checks <- errors.New("stuck") // the one before was seen through
 	require.Empty(t, told(time.Millisecond))
 	checks <- nil
-	require.Equal(t, "WATCHDOG=1", told(10*time.Second))
+	require.Equal(t, "WATCHDOG=1", told(time.Minute))
 	cancel()
 	close(checks)
 	<-done

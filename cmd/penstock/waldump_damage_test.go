@@ -48,7 +48,7 @@ func TestWALVerifyNamesDamageAndAcceptsARepairedFolder(t *testing.T) {
 		require.Eventually(t, func() bool {
 			files, err := filepath.Glob(filepath.Join(logDir, kind))
 			return err == nil && len(files) > 0
-		}, 10*time.Second, 5*time.Millisecond, kind)
+		}, time.Minute, 5*time.Millisecond, kind)
 	}
 	require.NoError(t, l.Close())
 	code, out, errs := cli(t, nil, "", "wal", "verify", dir)

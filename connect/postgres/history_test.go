@@ -340,11 +340,11 @@ func TestSourceThatIsNotReadLetsTheServerShutDown(t *testing.T) {
 		db.SQL(`INSERT INTO t VALUES (1); SELECT pg_sleep(3.5)`)
 		require.Equal(t, "t", db.SQL(`SELECT active FROM pg_replication_slots`), "the connection has timed out")
 
-		db.SQL(`ALTER ROLE app SET wal_sender_timeout = '30s'`)
+		db.SQL(`ALTER ROLE app SET wal_sender_timeout = '10min'`)
 		h.restart()
 		db.SQL(`INSERT INTO t SELECT 2, repeat('x', 1000) FROM generate_series(1, 20000)`)
 		conn := h.source.(*replication).conn.Conn()
-		patience := time.AfterFunc(20*time.Second, func() { _ = conn.Close() })
+		patience := time.AfterFunc(time.Minute, func() { _ = conn.Close() })
 		db.Crash = syscall.SIGINT
 		db.Stop()
 		require.True(t, patience.Stop(), "the server has waited for the source")

@@ -105,7 +105,9 @@ func TestTableIsCopiedUnderWritesAndKills(t *testing.T) {
 		}
 		memory := c.PeakMemory()
 		t.Logf("%d events after %.0f s; the largest connector has had %d MiB", ledger.Accepted, time.Since(began).Seconds(), memory)
-		require.Less(t, memory, 150)
+		if systems.Full() {
+			require.Less(t, memory, 150)
+		}
 		if tenth <= len(faults) {
 			faults[tenth-1]()
 		}

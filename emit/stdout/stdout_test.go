@@ -79,7 +79,7 @@ func TestWaitingForAStuckWriterEndsWithTheAttempt(t *testing.T) {
 	s := New(w)
 	done := make(chan sink.Result)
 	go func() { done <- s.Deliver(context.Background(), sinktest.Batch("c", "1")) }()
-	require.Eventually(t, func() bool { return len(turn) == 1 }, time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return len(turn) == 1 }, time.Minute, time.Millisecond)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	require.False(t, s.Deliver(ctx, sinktest.Batch("c", "1")).OK)

@@ -80,7 +80,7 @@ func (r *receiver) last(t *testing.T) request {
 
 func newSink(t *testing.T, url string, change ...func(*Config)) *Sink {
 	t.Helper()
-	cfg := Config{Webhook: spec.Webhook{URL: url, Timeout: spec.Duration(5 * time.Second)}, Network: bubble.Network(t)}
+	cfg := Config{Webhook: spec.Webhook{URL: url, Timeout: spec.Duration(time.Minute)}, Network: bubble.Network(t)}
 	cfg.Secrets = secret.NewStore(secret.Policy{Dirs: []string{filepath.Dir(t.TempDir())}, Env: []string{"PENSTOCK_TEST_*"}})
 	for _, c := range change {
 		c(&cfg)
@@ -250,11 +250,13 @@ func TestRetryAfterForms(t *testing.T) {
 func TestRetryAfterOfAResponseIsReported(t *testing.T) {
 	r := newReceiver(t)
 	r.response = func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Retry-After", time.Now().Add(7*time.Second).UTC().Format(http.TimeFormat))
+		now := time.Now().UTC()
+		w.Header().Set("Date", now.Format(http.TimeFormat))
+		w.Header().Set("Retry-After", now.Add(7*time.Second).Format(http.TimeFormat))
 		w.WriteHeader(429)
 	}
 	res := newSink(t, r.URL).Deliver(t.Context(), sinktest.Batch("c", "1"))
-	require.InDelta(t, 7, res.RetryAfter.Seconds(), 1)
+	require.Equal(t, 7*time.Second, res.RetryAfter)
 }
 
 func TestNetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
@@ -298,22 +300,26 @@ func serveRaw(t *testing.T, do func(net.Conn)) (url string) {
 }
 
 func TestStatusDecidesRegardlessOfTheResponseBody(t *testing.T) {
-	const head = "HTTP/1.1 %d x\r\nContent-Length: 100000\r\n\r\nbegin"
+	// deliver sends one event to a server that begins a long body, and then calls interrupt.
+	deliver := func(t *testing.T, status int, interrupt func(net.Conn)) {
+		url := serveRaw(t, func(c net.Conn) {
+			_, _ = fmt.Fprintf(c, "HTTP/1.1 %d x\r\nContent-Length: 100000\r\n\r\nbegin", status)
+			interrupt(c)
+		})
+		res := newSink(t, url).Deliver(t.Context(), sinktest.Batch("c", "1"))
+		require.Equal(t, status == 200, res.OK)
+		require.Equal(t, status, res.Status)
+	}
+
 	for _, status := range []int{200, 503} {
-		for name, after := range map[string]func(net.Conn){
-			"reset":           func(c net.Conn) { _ = c.(*net.TCPConn).SetLinger(0) },
-			"a byte a second": func(c net.Conn) { time.Sleep(1500 * time.Millisecond) },
-		} {
-			url := serveRaw(t, func(c net.Conn) {
-				_, _ = fmt.Fprintf(c, head, status)
-				after(c)
-			})
+		t.Run(fmt.Sprint(status, " and a reset"), func(t *testing.T) {
+			deliver(t, status, func(c net.Conn) { _ = c.(*net.TCPConn).SetLinger(0) })
+		})
+		bubble.Run(t, fmt.Sprint(status, " and silence"), func(t *testing.T) {
 			began := time.Now()
-			res := newSink(t, url).Deliver(t.Context(), sinktest.Batch("c", "1"))
-			require.Equal(t, status == 200, res.OK, "%d %s", status, name)
-			require.Equal(t, status, res.Status)
-			require.Less(t, time.Since(began), 3*time.Second)
-		}
+			deliver(t, status, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
+			require.Equal(t, drainTime, time.Since(began).Round(100*time.Millisecond))
+		})
 	}
 }
 

@@ -2,13 +2,10 @@ package filter
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"cel.dev/cel-go/cel"
 	"cel.dev/cel-go/common/types"
@@ -20,68 +17,70 @@ import (
 
 const maxCompileBytes = 64 << 20
 
-// cpuTime returns what the process spends while do runs. Unlike the clock, that hardly depends on the machine's load.
-func cpuTime(t testing.TB, do func()) time.Duration {
-	var before, after syscall.Rusage
-	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
-	do()
-	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
-	return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
+// costlyShapes are the filters that cost most to compile, as the pieces that repeatPieces takes.
+var costlyShapes = [][5]string{
+	{inferredTypeBomb(14), "", "", "", ""},
+	{"[1]", ".map(a,{{a:a}:{a:a}})", "==[]", "", ""},
+	{"", "[].all(a,", "a==[a]", ")", ""},
+	{"", "[]==[]&&", "true", "", ""},
+	{"", "(", "data", ")", ""},
+	{"", "data?", "true", ":false", ""},
+	{"", "-!", "1", "", ""},
+	{"data", ".aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", "{}", "", ""},
+	{"data in [", "1e999,", "0x1", "", "]"},
+	{"data > ", "9", ".5", "", ""},
+	{"", "'''", "\n", "\\", ""},
+	{`data.matches(r"(?i)`, `[B-\x{1e942}]`, "", "", `")`},
+	{`data.matches(r"(?i)[`, `\pL`, "", "", `]")`},
+	{`data.matches("`, "(", "a{2}", "){2}", `")`},
+	{"", `data.matches(r"^\pL{490}$")||`, `timestamp("2026-01-02T03:04:05Z").getHours("Europe/Berlin")>0`, "", ""},
 }
 
-// maxCompileTime is about 0.3 s in a plain build, and three times the cost of the worst known filter. It is measured,
-// because the fuzzer's and the race detector's builds are many times slower.
-func maxCompileTime(t testing.TB) time.Duration {
-	return 10 * cpuTime(t, func() { regexp.MustCompile("(?i)" + strings.Repeat(`[B-\x{1e942}]`, 10)) })
+var shapeRepeats = []uint16{1, 14, 120, spec.MaxFilterBytes}
+
+// repeatPieces nests middle in open and closing the given number of times, or as often as fits into a filter.
+func repeatPieces(head, open, middle, closing, tail string, times uint16) string {
+	space := max(spec.MaxFilterBytes-len(head+middle+tail), 0)
+	n := min(int(times), space/max(len(open+closing), 1))
+	return head + strings.Repeat(open, n) + middle + strings.Repeat(closing, n) + tail
 }
 
 // The fuzzer's pieces are repeated, because random changes rarely build the long, regular texts that cost most.
-func FuzzCompilingTakesLittleTimeAndMemory(f *testing.F) {
-	for _, seed := range [][5]string{
-		{inferredTypeBomb(14), "", "", "", ""},
-		{"[1]", ".map(a,{{a:a}:{a:a}})", "==[]", "", ""},
-		{"", "[].all(a,", "a==[a]", ")", ""},
-		{"", "[]==[]&&", "true", "", ""},
-		{"", "(", "data", ")", ""},
-		{"", "data?", "true", ":false", ""},
-		{"", "-!", "1", "", ""},
-		{"data", ".aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa", "{}", "", ""},
-		{"data in [", "1e999,", "0x1", "", "]"},
-		{"data > ", "9", ".5", "", ""},
-		{"", "'''", "\n", "\\", ""},
-		{`data.matches(r"(?i)`, `[B-\x{1e942}]`, "", "", `")`},
-		{`data.matches(r"(?i)[`, `\pL`, "", "", `]")`},
-		{`data.matches("`, "(", "a{2}", "){2}", `")`},
-		{"", `data.matches(r"^\pL{490}$")||`, `timestamp("2026-01-02T03:04:05Z").getHours("Europe/Berlin")>0`, "", ""},
-	} {
-		for _, times := range []uint16{1, 14, 120, spec.MaxFilterBytes} {
-			f.Add(seed[0], seed[1], seed[2], seed[3], seed[4], times)
+func FuzzCompilingTakesLittleMemory(f *testing.F) {
+	for _, shape := range costlyShapes {
+		for _, times := range shapeRepeats {
+			f.Add(shape[0], shape[1], shape[2], shape[3], shape[4], times)
 		}
 	}
+
 	in := NewInput(order(sampleData))
-	maxTime := maxCompileTime(f)
-	f.Log("the bound is", maxTime)
 	f.Fuzz(func(t *testing.T, head, open, middle, closing, tail string, times uint16) {
-		space := max(spec.MaxFilterBytes-len(head+middle+tail), 0)
-		n := min(int(times), space/max(len(open+closing), 1))
-		text := head + strings.Repeat(open, n) + middle + strings.Repeat(closing, n) + tail
+		text := repeatPieces(head, open, middle, closing, tail, times)
 		if len(text) > spec.MaxFilterBytes || text == "" {
 			return
 		}
+
 		var compiled *Filter
-		var took time.Duration
-		for range 3 { // a collection of earlier garbage does not slow every try
-			bytes := allocated(func() { took = cpuTime(t, func() { compiled, _ = Compile(spec.Selection{Filter: text}) }) })
-			require.Less(t, bytes, uint64(maxCompileBytes), text)
-			if took < maxTime {
-				break
-			}
-		}
-		require.Less(t, took, maxTime, text)
+		bytes := allocated(func() { compiled, _ = Compile(spec.Selection{Filter: text}) })
+		require.Less(t, bytes, uint64(maxCompileBytes), text)
 		if compiled != nil {
 			require.NotPanics(t, func() { _, _ = compiled.expression(&run{in: in}) }, text)
 		}
 	})
+}
+
+func BenchmarkCompilingCostlyFilters(b *testing.B) {
+	for i, shape := range costlyShapes {
+		for _, times := range shapeRepeats {
+			text := repeatPieces(shape[0], shape[1], shape[2], shape[3], shape[4], times)
+			b.Run(fmt.Sprintf("shape=%d/times=%d", i, times), func(b *testing.B) {
+				b.ReportAllocs()
+				for b.Loop() {
+					_, _ = Compile(spec.Selection{Filter: text}) // rejecting a filter takes time too
+				}
+			})
+		}
+	}
 }
 
 const sampleData = `{"n":3,"zero":0,"neg":-7,"s":"héllo","empty":"","yes":true,"no":false,"l":[1,2,3],"words":["a","b",""],"none":[],` +

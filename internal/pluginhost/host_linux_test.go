@@ -75,7 +75,7 @@ func TestAPluginGetsAPrivatePlaceAndLeavesNothingBehind(t *testing.T) {
 	require.Positive(t, residentBytes(helper))
 
 	p.Close()
-	require.Eventually(t, func() bool { return residentBytes(helper) == 0 }, 10*time.Second, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return residentBytes(helper) == 0 }, time.Minute, 5*time.Millisecond)
 	requireNoDirectoryLeft(t, h)
 }
 

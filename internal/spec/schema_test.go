@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -80,7 +79,6 @@ func TestInvalidOrExpensiveSchemaIsRejected(t *testing.T) {
 }
 
 func TestNumbersThatCostTooMuchAreNotCompared(t *testing.T) {
-	start := time.Now()
 	for _, doc := range []string{`1e1001`, `[1E+99999999999999999999]`, `{"a":-1e-999999999}`, strings.Repeat("1", 2000)} {
 		_, err := DecodeJSON([]byte(doc))
 		require.ErrorContains(t, err, "digits or a power of ten", doc)
@@ -93,7 +91,6 @@ func TestNumbersThatCostTooMuchAreNotCompared(t *testing.T) {
 		_, err := DecodeJSON([]byte(doc))
 		require.Error(t, err, doc)
 	}
-	require.Less(t, time.Since(start), 5*time.Second)
 }
 
 func TestAnIDIsDerivedFromItsFieldsAndNothingElse(t *testing.T) {

@@ -34,7 +34,7 @@ func TestOnlyACompleteSuccessResponseCountsAsDone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { c.handler(w) }))
 			defer server.Close()
-			a := New("n1", server.URL, time.Second).Do(context.Background(), "POST", "/x", nil, "", nil)
+			a := New("n1", server.URL, time.Minute).Do(context.Background(), "POST", "/x", nil, "", nil)
 			require.Equal(t, c.want, a.Outcome)
 			require.Equal(t, c.problem, a.Problem)
 		})
@@ -44,7 +44,7 @@ func TestOnlyACompleteSuccessResponseCountsAsDone(t *testing.T) {
 func TestARefusedConnectionHasCertainlyDoneNothing(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	server.Close()
-	a := New("n1", server.URL, time.Second).Do(context.Background(), "POST", "/x", nil, "", nil)
+	a := New("n1", server.URL, time.Minute).Do(context.Background(), "POST", "/x", nil, "", nil)
 	require.Equal(t, NotDone, a.Outcome)
 }
 

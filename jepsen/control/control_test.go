@@ -64,7 +64,7 @@ func TestADelayReleasesItsPacketsBeforeClosingItsDescriptor(t *testing.T) {
 	go d.run(300*time.Millisecond, 0)
 	_, err = kernel.Write(packet(7))
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return d.Packets() == 1 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return d.Packets() == 1 }, time.Minute, time.Millisecond)
 	require.NoError(t, d.release())
 	said, err := io.ReadAll(kernel)
 	require.NoError(t, err)
@@ -94,14 +94,14 @@ func TestNodeConfigurationNamesEverySeed(t *testing.T) {
 }
 
 func TestAProcessReportsHowItEnded(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	log := t.TempDir() + "/log"
 	p := NewProcess("p", "", log, nil, []string{"sleep", "60"})
 	require.NoError(t, p.Start())
 	require.Error(t, p.Start(), "it runs already")
 	require.NoError(t, p.Signal(syscall.SIGSTOP))
-	require.Eventually(t, p.Stopped, time.Second, 5*time.Millisecond)
+	require.Eventually(t, p.Stopped, time.Minute, 5*time.Millisecond)
 	exit, err := p.Kill(ctx)
 	require.NoError(t, err)
 	require.Equal(t, syscall.SIGKILL, exit.Signal)

@@ -63,7 +63,7 @@ func TestAVolumeComesBackWhileACopyOfItsMountIsHeld(t *testing.T) {
 			require.Eventually(t, func() bool {
 				other, err := os.Readlink(filepath.Join("/proc", strconv.Itoa(holder.Process.Pid), "ns/mnt"))
 				return err == nil && other != own
-			}, 10*time.Second, 10*time.Millisecond)
+			}, time.Minute, 10*time.Millisecond)
 
 			require.NoError(t, v.Shutdown(ShutdownDrop))
 			require.NoError(t, v.Unmount(t.Context()))

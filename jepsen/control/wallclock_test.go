@@ -32,15 +32,21 @@ type clocked struct {
 	out     *bufio.Reader
 }
 
-// told returns the offset of the program's wall clock from ours, and the program's elapsed time.
-func (c *clocked) told(t *testing.T) (ahead, passed time.Duration) {
+// requireOffset requires that the program's wall clock is ahead of ours by offset, and returns the program's elapsed time.
+func (c *clocked) requireOffset(t *testing.T, offset time.Duration, why string) (passed time.Duration) {
+	t.Helper()
+	asked := time.Now()
 	_, err := io.WriteString(c.in, "\n")
 	require.NoError(t, err)
 	line, err := c.out.ReadBytes('\n')
 	require.NoError(t, err)
 	var said struct{ Wall, Passed int64 }
 	require.NoError(t, json.Unmarshal(line, &said))
-	return time.Duration(said.Wall - time.Now().UnixNano()), time.Duration(said.Passed)
+
+	// The program read its clock between our question and its response, however long that took.
+	const precision = time.Second
+	require.WithinRange(t, time.Unix(0, said.Wall).Add(-offset), asked.Add(-precision), time.Now().Add(precision), why)
+	return time.Duration(said.Passed)
 }
 
 func buildClockProgram(t *testing.T) string {
@@ -79,32 +85,26 @@ func TestAProcessHasASeparateWallClock(t *testing.T) {
 		require.NoError(t, exec.Command("mkfifo", filepath.Join(pipes, name)).Run())
 	}
 	script := "exec env -i " + binary + " <>" + pipes + "/in 1<>" + pipes + "/out" // either way alone waits for the other end
-	near := func(want, got time.Duration, why string) {
-		t.Helper()
-		require.InDelta(t, want.Seconds(), got.Seconds(), 1, why)
-	}
 
 	p := NewProcess("clocked", "", t.TempDir()+"/log", nil, []string{"sh", "-c", script})
 	p.Clock = NewWallClock(binary, 10*time.Minute)
-	c := startClocked(t, p, pipes)
 	began := time.Now()
-	ahead, _ := c.told(t)
-	near(10*time.Minute, ahead, "at the start, behind a shell and env")
+	c := startClocked(t, p, pipes)
+	before := c.requireOffset(t, 10*time.Minute, "at the start, behind a shell and env")
 
 	toThe1970s := -time.Duration(time.Now().UnixNano()) + 24*time.Hour
 	for _, offset := range []time.Duration{-2 * time.Hour, toThe1970s, 0, 20 * time.Second} {
 		require.NoError(t, p.Clock.Step(offset))
-		var passed time.Duration
-		ahead, passed = c.told(t)
-		near(offset, ahead, "a step")
-		near(time.Since(began), passed, "monotonic time takes no part in it")
+		passed := c.requireOffset(t, offset, "a step")
+		require.GreaterOrEqual(t, passed, before, "monotonic time does not step back")
+		require.LessOrEqual(t, passed, time.Since(began), "monotonic time does not step forward")
+		before = passed
 	}
 
 	_, err := p.Kill(t.Context())
 	require.NoError(t, err)
 	require.NoError(t, p.Clock.Step(time.Hour), "nobody has it")
-	ahead, _ = startClocked(t, p, pipes).told(t)
-	near(time.Hour, ahead, "a process that is started again has the clock of the last")
+	startClocked(t, p, pipes).requireOffset(t, time.Hour, "a process that is started again has the clock of the last")
 }
 
 func TestStartWithAClockFailsIfTheProgramNeverRuns(t *testing.T) {

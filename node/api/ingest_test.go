@@ -340,20 +340,25 @@ func TestAttributesAreCountedDuringTheirCommit(t *testing.T) {
 }
 
 func TestClientTimeoutIsCappedByTheNodeTimeout(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	for _, bad := range []string{"5", "-1s", "0s", "soon"} {
-		p := s.call("POST", ordersPath+"?timeout="+bad, batch("a"), batchType).problem(400, "bad-request")
-		require.Equal(t, "no", p.Committed)
-	}
-	s.BeforePropose = func(ctx context.Context, _ []byte) error {
-		deadline, ok := ctx.Deadline()
-		require.True(t, ok)
-		require.LessOrEqual(t, deadline.Sub(deadline.Round(0)), s.api.timeout())
-		return nil
-	}
-	s.call("POST", ordersPath+"?timeout=10h", batch("a"), batchType).ok(nil)
-	s.call("POST", ordersPath+"?timeout=1s", batch("b"), batchType).ok(nil)
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		for _, bad := range []string{"5", "-1s", "0s", "soon"} {
+			p := s.call("POST", ordersPath+"?timeout="+bad, batch("a"), batchType).problem(400, "bad-request")
+			require.Equal(t, "no", p.Committed)
+		}
+
+		var left time.Duration
+		s.BeforePropose = func(ctx context.Context, _ []byte) error {
+			deadline, _ := ctx.Deadline()
+			left = time.Until(deadline)
+			return nil
+		}
+		s.call("POST", ordersPath+"?timeout=10h", batch("a"), batchType).ok(nil)
+		require.Equal(t, s.api.timeout(), left)
+		s.call("POST", ordersPath+"?timeout=1s", batch("b"), batchType).ok(nil)
+		require.Equal(t, time.Second, left)
+	})
 }
 
 func TestSourceOffsetsAreCommittedWithTheEvents(t *testing.T) {

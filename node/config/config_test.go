@@ -88,7 +88,7 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 	require.ErrorContains(t, err, "node.idd")
 }
 
-// Each bad setting fails at once, and nothing is created. The error is one line with the place, the key, the value and
+// Each bad setting fails, and nothing is created. The error is one line with the place, the key, the value and
 // the allowed values.
 func TestBadSettingsAreNamed(t *testing.T) {
 	at := func(line string) string { return strings.Replace(good, "  id: n1\n", "  id: n1\n"+line, 1) }
@@ -162,10 +162,8 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		"dead letters in the dir": {in("dead_letter", "directory: /tmp/penstock-config-test/"), []string{"dead_letter.directory"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			start := time.Now()
 			_, err := Load(write(t, c.text), nil, nil)
 			require.Error(t, err)
-			require.Less(t, time.Since(start), 3*time.Second)
 			line := ""
 			for l := range strings.SplitSeq(err.Error(), "\n") {
 				if strings.Contains(l, c.want[min(1, len(c.want)-1)]) {

@@ -95,11 +95,11 @@ func TestACheckpointLeavesTheLogItsSpace(t *testing.T) {
 	unsaved := s.Machine.Unsaved()
 	require.Greater(t, unsaved, int64(5*segment))
 	stats := s.WAL.Stats
-	require.Eventually(t, func() bool { return stats().ReserveBytes == segment && stats().Spares == 1 }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return stats().ReserveBytes == segment && stats().Spares == 1 }, time.Minute, 10*time.Millisecond)
 	require.False(t, stats().LowWater)
 	fillBut(t, dir, 7*segment/2) // more than the log's own low-water mark
 	s.reserveStateSpace()
-	require.Eventually(t, func() bool { return stats().LowWater }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return stats().LowWater }, time.Minute, 10*time.Millisecond)
 	require.GreaterOrEqual(t, stats().LowWaterBytes, 2*segment+unsaved)
 
 	require.ErrorIs(t, s.Machine.Checkpoint(), fsm.ErrNoSpace)
@@ -111,7 +111,7 @@ func TestACheckpointLeavesTheLogItsSpace(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(dir, "filler")))
 	require.NoError(t, s.Machine.Checkpoint())
 	s.reserveStateSpace()
-	require.Eventually(t, func() bool { return !stats().LowWater }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !stats().LowWater }, time.Minute, 10*time.Millisecond)
 
 	free, err := vfs.FreeBytes(vfs.OS, dir)
 	require.NoError(t, err)

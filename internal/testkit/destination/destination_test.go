@@ -19,7 +19,7 @@ func TestDestinationFollowsItsScript(t *testing.T) {
 	var s Server
 	address, done, err := s.Listen(ctx, "127.0.0.1:0")
 	require.NoError(t, err)
-	client := &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
 	call := func(method, path, body string) (*http.Response, error) {
 		req, err := http.NewRequest(method, "http://"+address+path, strings.NewReader(body))
 		require.NoError(t, err)
@@ -34,12 +34,13 @@ func TestDestinationFollowsItsScript(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 204, resp.StatusCode)
 	for range 2 {
+		asked := time.Now().Truncate(time.Second)
 		resp, err = call(http.MethodPost, "/hook/x", "abc")
 		require.NoError(t, err)
 		require.Equal(t, 503, resp.StatusCode)
 		at, err := http.ParseTime(resp.Header.Get("Retry-After"))
 		require.NoError(t, err)
-		require.InDelta(t, 5, time.Until(at).Seconds(), 2)
+		require.WithinRange(t, at.Add(-5*time.Second), asked, time.Now())
 	}
 	_, err = call(http.MethodPost, "/hook/x", "")
 	require.Error(t, err)

@@ -60,7 +60,7 @@ func accept(w http.ResponseWriter, n int) {
 func config(s *node) Config {
 	return Config{
 		Addresses: []string{s.address()}, Channel: "bench", Events: 100, Duration: time.Minute, Size: 700, Batch: 1, Payload: JSON,
-		Connections: 3, Timeout: 10 * time.Second,
+		Connections: 3, Timeout: time.Minute,
 	}
 }
 
@@ -179,6 +179,10 @@ func TestARunEndsAtItsTime(t *testing.T) {
 	cfg := config(s)
 	cfg.Events, cfg.Duration = 1<<40, 100*time.Millisecond
 	r, err := Run(context.Background(), cfg)
+	for err == nil && r.Events == 0 && cfg.Duration < time.Minute { // a busy machine may not get to the first request
+		cfg.Duration *= 2
+		r, err = Run(context.Background(), cfg)
+	}
 	require.NoError(t, err)
 	require.Equal(t, r.Events, r.Accepted)
 	require.Positive(t, r.Events)

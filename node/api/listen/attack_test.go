@@ -62,7 +62,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 			served := func() {
 				select {
 				case <-arrived:
-				case <-time.After(20 * time.Second):
+				case <-time.After(time.Minute):
 					require.Fail(t, "the request was rejected")
 				}
 			}
@@ -78,7 +78,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 			honestTail, write := send("GET /wait?token=ada"), send("POST /wait?token=eve")
 			holdConnections(t, l.Addr().String(), attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
 			require.Equal(t, 200, readStatus(t, send("POST /?token=shop")))
-			require.Eventually(t, func() bool { return waiting.Load() <= limit }, 20*time.Second, time.Millisecond)
+			require.Eventually(t, func() bool { return waiting.Load() <= limit }, time.Minute, time.Millisecond)
 			release()
 			require.Equal(t, 200, readStatus(t, honestTail), "a client with few connections keeps them")
 			require.Equal(t, 200, readStatus(t, write), "a write is never interrupted")

@@ -63,7 +63,7 @@ func TestIdleConnectionsAreClosedWhenTheLimitDrops(t *testing.T) {
 	limited.resize(Limits{2, 1, 10, 1})
 	limited.trim()
 	require.Equal(t, 2, limited.opened())
-	require.NoError(t, dialled[0].SetReadDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, dialled[0].SetReadDeadline(time.Now().Add(time.Minute)))
 	_, err = dialled[0].Read(make([]byte, 1))
 	require.ErrorContains(t, err, "EOF", "the longest idle connection is closed")
 }

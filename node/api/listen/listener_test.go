@@ -20,7 +20,7 @@ import (
 // get sends a request on a new connection, leaves it open, and returns the status.
 func get(t *testing.T, c net.Conn, path string) int {
 	t.Helper()
-	require.NoError(t, c.SetDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
 	req, err := http.NewRequest("GET", "http://node"+path, nil)
 	require.NoError(t, err)
 	require.NoError(t, req.Write(c))
@@ -66,7 +66,7 @@ func TestConnectionsNearTheLimitGetARejection(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, req.Write(waiting))
 	require.NoError(t, one.Close())
-	require.NoError(t, waiting.SetDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, waiting.SetDeadline(time.Now().Add(time.Minute)))
 	require.Equal(t, 204, readStatus(t, waiting))
 }
 
@@ -118,18 +118,18 @@ func TestOneAddressCannotLockOthersOut(t *testing.T) {
 	}
 	for range 20 {
 		c := from("127.0.0.2")
-		require.NoError(t, c.SetDeadline(time.Now().Add(10*time.Second)))
+		require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
 		_, err := c.Read(make([]byte, 1))
 		require.Error(t, err)
 		require.False(t, errors.Is(err, os.ErrDeadlineExceeded), "closed at once")
 	}
 	require.Equal(t, 204, get(t, from("127.0.0.3"), "/"))
 	require.NoError(t, held[0].Close())
-	require.Eventually(t, func() bool { return tryGet(from("127.0.0.2")) == 204 }, 10*time.Second, 10*time.Millisecond, "its place is free again")
+	require.Eventually(t, func() bool { return tryGet(from("127.0.0.2")) == 204 }, time.Minute, 10*time.Millisecond, "its place is free again")
 }
 
 func tryGet(c net.Conn) int {
-	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		return 0
 	}
@@ -169,7 +169,7 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 	responses := bufio.NewReader(known)
 	ask := func(path string) int {
 		tryPath(known, path)
-		require.NoError(t, known.SetDeadline(time.Now().Add(10*time.Second)))
+		require.NoError(t, known.SetDeadline(time.Now().Add(time.Minute)))
 		resp, err := http.ReadResponse(responses, nil)
 		require.NoError(t, err)
 		return resp.StatusCode
@@ -182,7 +182,7 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 		require.Equal(t, 204, get(t, c, "/v1/channels"), "connection %d is served", i)
 		idle = append(idle, c)
 	}
-	require.NoError(t, idle[0].SetDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, idle[0].SetDeadline(time.Now().Add(time.Minute)))
 	_, err = io.ReadAll(idle[0])
 	require.False(t, errors.Is(err, os.ErrDeadlineExceeded), "the one that waited longest was closed")
 	require.Equal(t, 204, ask("/v1/channels"), "an authenticated connection stays open")

@@ -324,7 +324,7 @@ func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) 
 	stop()
 	select {
 	case <-ended:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the stop waited for the destination")
 	}
 }

@@ -235,10 +235,11 @@ func TestKeeperReadsTheVolumeOnlyIfItMayHaveSurplusRecords(t *testing.T) {
 	}
 	require.Zero(t, reads)
 	require.Equal(t, command.OK, x.Report(x.e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed}))
+	began := time.Now()
 	k.Upkeep(t.Context())
 	require.Equal(t, 2, volume.Len())
 	require.NotZero(t, reads)
-	require.True(t, k.pruneAt.After(time.Now().Add(pruneEvery-time.Second)), "not twice within a minute")
+	require.GreaterOrEqual(t, k.pruneAt.Sub(began), pruneEvery, "not twice within a minute")
 }
 
 // The rounds of two nodes are not in step. A dead letter must be in some volume whichever node goes first.

@@ -96,7 +96,7 @@ func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
 	for range 4 {
 		round()
 	}
-	require.Eventually(t, func() bool { return !nearlyFull(k.Log.Stats()) }, 5*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !nearlyFull(k.Log.Stats()) }, time.Minute, 10*time.Millisecond)
 	require.Less(t, b.Applied()-before, uint64(4*trailing))
 	before = b.Applied()
 	for range 10 {

@@ -91,7 +91,7 @@ func TestDeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 		for range 16 {
 			l.snapshotAt, l.steppedAt = time.Time{}, time.Time{}
 			require.NoError(t, l.Round(t.Context()))
-			require.Eventually(t, func() bool { return l.log.Stats().RetainedBytes < l.log.SizeFrom(1)+2*wal.MinSegmentBytes }, 5*time.Second, time.Millisecond,
+			require.Eventually(t, func() bool { return l.log.Stats().RetainedBytes < l.log.SizeFrom(1)+2*wal.MinSegmentBytes }, time.Minute, time.Millisecond,
 				"the log deletes segments in the background")
 		}
 	}
