@@ -301,7 +301,7 @@ func TestIPv6AddressesAndNamesWork(t *testing.T) {
 	awaitSame(t, nodes...)
 	// The first node listens on IPv4 only and the others on IPv6 only. So their packets do not reach it, but streams
 	// and reports do.
-	wait.Until(t, 20*time.Second, func() bool { return nodes[1].health("n3") == HealthAlive && nodes[2].health("n2") == HealthAlive }, "alive over IPv6")
+	wait.Until(t, wait.Limit, func() bool { return nodes[1].health("n3") == HealthAlive && nodes[2].health("n2") == HealthAlive }, "alive over IPv6")
 	for _, n := range nodes {
 		require.NotEqual(t, HealthUnknown, n.health("n1"))
 	}

@@ -7,9 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -19,7 +17,7 @@ import (
 
 // command is a line to a driver. Zero values mean the library's defaults.
 type command struct {
-	Op string `json:"op"` // open | enqueue | cancel | close | verify
+	Op string `json:"op"` // open | enqueue | cancel | close | verify | heap
 	// TimeoutMS is the deadline of an event, of close, or in open that of a request. For verify it is the tolerance.
 	TimeoutMS int `json:"timeout_ms,omitempty"`
 	MaxBytes  int `json:"max_bytes,omitempty"`
@@ -70,6 +68,7 @@ type report struct {
 	Status    int    `json:"status,omitempty"`
 
 	Deliveries []delivery `json:"deliveries,omitempty"`
+	Heap       *int       `json:"heap,omitempty"` // live bytes
 }
 
 type delivery struct {
@@ -104,7 +103,7 @@ var languages = map[string][]string{
 	"go":         {os.Args[0], goDriverArgument},
 	"python":     {"env", "PYTHONPATH=../../client/python", "/usr/bin/python3", "-B", "testdata/driver.py"},
 	"asyncio":    {"env", "PYTHONPATH=../../client/python", "/usr/bin/python3", "-B", "testdata/driver.py", "asyncio"},
-	"typescript": {"node", "--max-semi-space-size=2", "--max-old-space-size=64", "testdata/driver.js"},
+	"typescript": {"node", "--expose-gc", "--max-semi-space-size=2", "--max-old-space-size=64", "testdata/driver.js"},
 }
 
 // driver is a running driver. One goroutine gives it commands.
@@ -271,15 +270,13 @@ func (d *driver) expectRest(from int, outcome string) {
 	}
 }
 
-// peakMiB returns the most memory that the process has had so far.
-func (d *driver) peakMiB() int {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.cmd.Process.Pid))
-	if err != nil {
-		d.t.Skip("this system does not show the memory of a process")
-	}
-	kib, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
-	require.NoError(d.t, err)
-	return kib >> 10
+// liveMiB makes the driver collect its garbage, and returns the memory that remains. Only the difference between two
+// results has a meaning, because Python starts counting at the first call.
+func (d *driver) liveMiB() int {
+	d.t.Helper()
+	r := d.do(command{Op: "heap"})
+	require.NotNil(d.t, r.Heap, r.Error)
+	return *r.Heap >> 20
 }
 
 func flat(h http.Header) map[string]string {

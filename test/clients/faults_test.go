@@ -127,9 +127,9 @@ const keys = 100
 // writer is one producer of the test. The id of each event is its number.
 type writer struct {
 	*driver
-	channel string
-	hasty   bool // two events in three have a short deadline
-	peak    int  // MiB, after the first round
+	channel    string
+	hasty      bool // two events in three have a short deadline
+	liveBefore int  // MiB, after the first round
 }
 
 func (w *writer) write(events int) {
@@ -178,7 +178,7 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 		for _, w := range writers {
 			w.until("all outcomes", func() bool { return len(w.outcomes) == w.events })
 			if round == 0 {
-				w.peak = w.peakMiB()
+				w.liveBefore = w.liveMiB()
 			}
 		}
 		<-leader.Process().Done()
@@ -222,6 +222,7 @@ func (w *writer) check(c *cluster) {
 		}
 	}
 	require.Equal(w.t, w.hasty, counts[committed] < w.events, "%s: some deadlines pass", w.channel)
-	w.t.Logf("%s: %v, %d stored; peak memory %d MiB after the first round, %d MiB at the end", w.channel, counts, len(positions), w.peak, w.peakMiB())
-	require.Less(w.t, w.peakMiB(), w.peak+48, w.channel)
+	live := w.liveMiB()
+	w.t.Logf("%s: %v, %d stored; live memory %d MiB after the first round, %d MiB at the end", w.channel, counts, len(positions), w.liveBefore, live)
+	require.Less(w.t, live, w.liveBefore+16, w.channel)
 }

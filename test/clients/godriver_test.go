@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -73,6 +74,12 @@ func (d *goDriver) obey(c command, r *report) (err error) {
 		return d.producer.Close(ctx)
 	case "verify":
 		r.Deliveries, err = verifyInGo(c)
+	case "heap":
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		live := int(stats.HeapAlloc)
+		r.Heap = &live
 	}
 	return err
 }

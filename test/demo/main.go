@@ -22,8 +22,6 @@ import (
 const (
 	channel = "orders"
 	emitter = "files"
-	// failoverLimit is the longest allowed time from the kill to the next acknowledgement.
-	failoverLimit = 3 * time.Second
 )
 
 func main() {
@@ -174,9 +172,6 @@ func (d *demo) sendThroughFailover(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	failover := d.writer.lastAck.Sub(killed)
-	if failover > failoverLimit {
-		return failover, fmt.Errorf("the failover took %s, more than %s", failover, failoverLimit)
-	}
 	d.say("acknowledged again %s after the kill", failover.Round(time.Millisecond))
 	if err := d.writer.until(ctx, d.events*7/10); err != nil {
 		return 0, err

@@ -23,7 +23,7 @@ func bench(g *group, out any, args ...string) {
 func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
-	c, total := g.client(), int64(0)
+	c, total, serverCPU := g.client(), int64(0), 0.0
 	for _, args := range [][]string{
 		{"--events", "300", "--connections", "4", "--in-flight", "3"},
 		{"--events", "2000", "--batch", "100", "--connections", "4", "--to", "leader"},
@@ -39,10 +39,10 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 		require.LessOrEqual(t, r.Latency.P50, r.Latency.P99)
 		require.LessOrEqual(t, r.Latency.P99, r.Latency.Max)
 		require.NotNil(t, r.ServerCPU)
-		require.Positive(t, *r.ServerCPU)
+		serverCPU += *r.ServerCPU
 		require.Equal(t, r.Rate > 0, r.Corrected)
 		if r.Rate > 0 {
-			require.LessOrEqual(t, r.Events, int64(r.Rate*1.5)+int64(r.Batch), "the generator does not exceed its scheduled rate")
+			require.LessOrEqual(t, r.Events, int64(r.Rate*r.Seconds)+int64(r.Batch), "the generator does not exceed its scheduled rate")
 		}
 		total += r.Accepted
 		wait.For(t, "the ledger of the node asked", func() error { return atLeastAccepted(c, "counted", uint64(total)) })
@@ -50,6 +50,7 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, uint64(total), l.Accepted)
 	}
+	require.Positive(t, serverCPU) // a single run may be shorter than a tick of the kernel
 }
 
 // Each kind of emitter delivers all ingested events, and the benchmark leaves no channel behind.

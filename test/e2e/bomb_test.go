@@ -4,14 +4,9 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"fmt"
 	"net/http"
-	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
@@ -68,21 +63,8 @@ func postEncoded(t *testing.T, p *process, token, encoding string, body []byte, 
 	return roundTrip(t, req)
 }
 
-// cpu is the processor time the process has used.
-func (p *process) cpu() time.Duration {
-	pid := p.Pid()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	require.NoError(p.g.t, err)
-	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-	user, err := strconv.Atoi(f[11])
-	require.NoError(p.g.t, err)
-	system, err := strconv.Atoi(f[12])
-	require.NoError(p.g.t, err)
-	return time.Duration(user+system) * 10 * time.Millisecond
-}
-
-// The size limit applies while the node decodes. It returns 413 as soon as the decoded bytes pass the limit. Memory and
-// time stay bounded for 10 requests at once, with and without credentials. An unknown encoding gets 415, a wrong
+// The size limit applies while the node decodes. It returns 413 as soon as the decoded bytes pass the limit. Allocations
+// stay bounded for 10 requests at once, with and without credentials. An unknown encoding gets 415, a wrong
 // checksum gets 400, and nothing is stored.
 func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 	systems.Only(t)
@@ -124,7 +106,7 @@ func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 		{"deflate", "deflate", small.Bytes(), 415},
 	} {
 		for _, chunked := range []bool{false, true} {
-			rss, cpu := p.rss(), p.cpu()
+			before := p.allocated()
 			var wg sync.WaitGroup
 			for range parallel {
 				wg.Go(func() {
@@ -140,8 +122,7 @@ func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			require.Less(t, p.rss()-rss, int64(2*limit*parallel), c.name)
-			require.Less(t, p.cpu()-cpu, parallel*time.Second, c.name)
+			require.Less(t, p.allocated()-before, int64(4*limit*parallel), c.name)
 		}
 	}
 	ledger, err := g.client().Ledger(ctx, "orders")

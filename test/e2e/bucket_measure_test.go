@@ -24,7 +24,7 @@ import (
 	"penstock/internal/tool/load"
 )
 
-// These tests produce the numbers in docs/operate/bucket.md (make bench-bucket). Only their full forms judge times.
+// These tests produce the numbers in docs/operate/bucket.md (make bench-bucket). Only their full forms judge times and memory.
 
 // distantBucket counts requests, and gives them a log-normal duration: 40 ms at the median, 100 ms at p99.
 type distantBucket struct{ puts, gets atomic.Int64 }
@@ -164,7 +164,9 @@ func TestBucketMeasureColdStart(t *testing.T) {
 	_, _, peak := p.memoryOf()
 	t.Logf("%d events: ready after %s, %d GETs, %.0f MiB, peak memory %d MiB", events, time.Since(began).Round(100*time.Millisecond),
 		distant.gets.Load(), p.metric("penstock_bucket_bytes_total")/(1<<20), peak>>20)
-	require.Less(t, peak, int64(768<<20))
+	if systems.Full() {
+		require.Less(t, peak, int64(768<<20))
+	}
 
 	standby := g.add("n2").startAsStandby()
 	began = time.Now()

@@ -23,7 +23,7 @@ import (
 )
 
 // The last record of a node's log is half written (zeros from some byte on), truncated, or has a flipped bit. The
-// node returns within 30 s with all acknowledged events, and never loops over the record. It stops within 10 s of
+// node returns with all acknowledged events, and never loops over the record. It stops cleanly after
 // SIGTERM, even while it waits for its peers. TestEachTruncationOfALogIsClassified in package wal covers every byte
 // offset.
 func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
@@ -86,7 +86,7 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 }
 
 // Zeros at the end of the log, empty side files, and a zeroed page in a key-value store. The node rebuilds derived
-// files within 10 s. If the file holds its identity or vote, it names the file and exits with code 10. It never panics
+// files. If the file holds its identity or vote, it names the file and exits with code 10. It never panics
 // or shows empty events. With the file restored, its state equals that of its peers.
 func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 	systems.Only(t)
@@ -287,7 +287,7 @@ func straceWith(t *testing.T, p *process, options ...string) (trace string, deta
 	}()
 	select {
 	case <-attached:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		require.FailNow(t, "strace does not attach")
 	}
 	ended := false

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -291,8 +290,8 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 }
 
 // Ten destinations get 200 events a second. First all are healthy. Then one always fails, beside one slow destination
-// and later three. The latency of the healthy destinations and of the producer's responses must not rise. Only the bad
-// destinations have a backlog, and the failing one catches up when it recovers.
+// and later three. Only the bad destinations have a backlog, and the failing one catches up when it recovers. In the full
+// form, the latency of the healthy destinations and of the producer's responses must not rise.
 func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -309,27 +308,28 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	arrival, ack := phase("well", 0, 0)
 	waitDelivered(t, b.c, "well")
 	over("well")
-	// The claim allows twice the arrival latency, and a fifth more response latency. The short form has only a hundred
-	// responses on a busy machine, so its p99 is mostly noise. The floor hides that noise, and is far lower in the full
-	// form.
-	floor, responses := 500*time.Millisecond, 2.0
-	if os.Getenv("PENSTOCK_FULL") == "1" {
-		floor, responses = 50*time.Millisecond, 1.2
-	}
 	check := func(channel string, slow, failing int) {
 		arrivalIll, ackIll := phase(channel, slow, failing)
 		t.Logf("p99 of arrivals %v, beside %d slow and %d failing %v; of responses %v, %v", arrival, slow, failing, arrivalIll, ack, ackIll)
-		require.LessOrEqual(t, arrivalIll, 2*max(arrival, floor), channel)
-		require.LessOrEqual(t, ackIll.Seconds(), responses*max(ack, floor).Seconds(), channel)
-		l, err := b.c.Ledger(context.Background(), channel)
-		require.NoError(t, err)
-		for i, e := range l.Emitters {
-			if i < slow+failing {
-				require.NotZero(t, e.Pending, e.Emitter)
-				continue
-			}
-			require.Less(t, e.Pending, uint64(100), e.Emitter)
+		if systems.Full() {
+			// The claim allows twice the arrival latency, and a fifth more response latency. The floor hides noise.
+			const floor = 50 * time.Millisecond
+			require.LessOrEqual(t, arrivalIll, 2*max(arrival, floor), channel)
+			require.LessOrEqual(t, ackIll, max(ack, floor)*6/5, channel)
 		}
+
+		wait.For(t, "only the bad destinations have a backlog", func() error {
+			l, err := b.c.Ledger(context.Background(), channel)
+			if err != nil {
+				return err
+			}
+			for i, e := range l.Emitters {
+				if bad := i < slow+failing; bad != (e.Pending > 0) {
+					return fmt.Errorf("%s has %d pending", e.Emitter, e.Pending)
+				}
+			}
+			return nil
+		})
 	}
 	check("ill", 1, 1)
 	b.receiver.Script("ill-1")

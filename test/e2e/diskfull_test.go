@@ -145,7 +145,7 @@ func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 	})
 	require.EqualValues(t, pending, resolved())
 
-	// With free space the cluster recovers within 30 s, without manual repair.
+	// With free space the cluster recovers without manual repair.
 	for _, p := range g.nodes {
 		p.freeUp()
 	}

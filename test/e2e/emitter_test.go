@@ -24,8 +24,8 @@ func scale(t *testing.T, full, short int) int {
 	return short
 }
 
-// One emitter's destination rejects connections. The other emitter keeps 90 % of its rate (ratio of medians of
-// interleaved runs). All events are delivered when the destination returns.
+// One emitter's destination rejects connections. The other emitter delivers everything meanwhile, in the full form at
+// 90 % of its rate (ratio of medians of interleaved runs). All events are delivered when the destination returns.
 func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
@@ -37,7 +37,7 @@ func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 	require.NoError(t, err)
 	waitOwned(t, c, "both")
 
-	runs, seconds := scale(t, 5, 3), time.Duration(scale(t, 10, 3))*time.Second
+	runs, seconds := scale(t, 5, 1), time.Duration(scale(t, 10, 3))*time.Second
 	sent := 0
 	// rate returns the healthy emitter's deliveries per second, under batches of 20 at full speed.
 	rate := func() float64 {
@@ -60,6 +60,12 @@ func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 		waitDelivered(t, c, "both")
 		bad.close()
 		with = append(with, rate())
+		wait.For(t, "the healthy destination has all events", func() error {
+			if n := good.count(); n < sent {
+				return fmt.Errorf("%d of %d", n, sent)
+			}
+			return nil
+		})
 		if round == 0 {
 			time.Sleep(time.Duration(scale(t, 50, 2)) * time.Second)
 		}
@@ -72,8 +78,9 @@ func TestRejectingDestinationSlowsNoOther(t *testing.T) {
 	}
 	ratio := medianOf(with) / medianOf(without)
 	t.Logf("events a second with the other destination up %.0f, rejecting %.0f; ratio of medians %.2f", without, with, ratio)
-	// Three runs of 3 s on a busy machine are noisier than five of 10 s, so only the full form checks the exact claim.
-	require.GreaterOrEqual(t, ratio, float64(scale(t, 90, 60))/100)
+	if systems.Full() {
+		require.GreaterOrEqual(t, ratio, 0.9)
+	}
 }
 
 func medianOf(v []float64) float64 {
@@ -89,7 +96,7 @@ func medianOf(v []float64) float64 {
 }
 
 // An open batch is closed by the clock when nothing follows.
-func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
+func TestLastEventBeforeSilenceIsDeliveredAfterItsLinger(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
 	ctx := context.Background()

@@ -7,12 +7,9 @@ import (
 	endian "encoding/binary"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"hash/crc32"
 	"io"
 	"net"
-	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -150,6 +147,10 @@ func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 	labelled := func(b []byte) []byte { return append(append([]byte{244, byte(len(label))}, label...), b...) }
 	empty := []byte("\x09\x82\xa4Algo\x00\xa3Buf\xa3\x00\x03\x02") // compressed, and nothing in it
 	bomb := labelled(inflating(60 << 10))
+	allocated := map[*process]int64{}
+	for _, p := range g.nodes {
+		allocated[p] = p.allocated()
+	}
 	for i, p := range g.nodes {
 		victim := g.nodes[(i+1)%len(g.nodes)]
 		for _, version := range versions {
@@ -167,7 +168,7 @@ func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 	time.Sleep(6 * time.Second) // a round of hellos, in which a node would be told that it is another
 	unharmed(t, g, before)
 	for _, p := range g.nodes {
-		require.Less(t, residentKiB(t, p), 300<<10, "%s decompressed an unauthenticated message", p.ID)
+		require.Less(t, p.allocated()-allocated[p], int64(100<<20), "%s decompressed an unauthenticated message", p.ID)
 	}
 	again := g.nodes[0] // and each is known again when it starts
 	again.Terminate()
@@ -209,16 +210,6 @@ func inflating(size int) []byte {
 	}
 	_ = w.Close()
 	return append(endian.BigEndian.AppendUint32([]byte("\x09\x82\xa4Algo\x00\xa3Buf\xdb"), uint32(b.Len())), b.Bytes()...)
-}
-
-func residentKiB(t *testing.T, p *process) int {
-	t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
-	require.NoError(t, err)
-	_, rest, _ := strings.Cut(string(b), "VmRSS:")
-	n, err := strconv.Atoi(strings.Fields(rest)[0])
-	require.NoError(t, err)
-	return n
 }
 
 // An attacker who held all connection slots of the node ports kept restarted nodes out.

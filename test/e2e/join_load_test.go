@@ -94,9 +94,7 @@ func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 	want := tailAll(t, leader, "pending")
 	require.NotEmpty(t, want)
 	require.Equal(t, want, tailAll(t, fourth, "pending"))
-	most := 3 * p99(calm)
-	if full < 1024 {
-		most = max(most, 250*time.Millisecond) // a few seconds on a busy machine are no measurement, but a transfer that takes all shows
+	if systems.Full() {
+		require.LessOrEqual(t, p99(joining), 3*p99(calm))
 	}
-	require.LessOrEqual(t, p99(joining), most)
 }

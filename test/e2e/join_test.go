@@ -86,7 +86,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 // join starts a new node and makes it a voter.
 func (g *group) join(id string) *process {
 	g.t.Helper()
-	return g.joinWithin(id, 40*time.Second)
+	return g.joinWithin(id, wait.Limit)
 }
 
 // joinWithin is join for a node with much data to fetch.

@@ -115,10 +115,8 @@ func TestShutdownEndsInTime(t *testing.T) {
 	w := startWriters(t, "stop", g.addresses(), 2, 2)
 	w.waitAcks(50)
 
-	once := stopUnderLoad(t, g, c, false)
-	hurried := stopUnderLoad(t, g, c, true)
-	t.Logf("stopped in %s, with a second signal in %s", once.Round(time.Millisecond), hurried.Round(time.Millisecond))
-	require.Less(t, hurried, once, "the second signal speeds it up")
+	stopUnderLoad(t, g, c, false)
+	stopUnderLoad(t, g, c, true)
 
 	// SIGTERM during start-up: a clean stop as well.
 	p := g.follower()
@@ -139,8 +137,8 @@ func TestShutdownEndsInTime(t *testing.T) {
 }
 
 // stopUnderLoad stops the owner of the hanging emitter while it has idle clients and a slow upload. With hurry it sends
-// a second signal. It restarts the node, and returns the duration of the stop.
-func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Duration {
+// a second signal. It then restarts the node.
+func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) {
 	t.Helper()
 	waitOwned(t, c, "stop")
 	ledger, err := c.Ledger(context.Background(), "stop")
@@ -159,7 +157,8 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 	fmt.Fprintf(upload, "POST /v1/channels/stop/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100000\r\n\r\n{\"slow\":")
 	time.Sleep(200 * time.Millisecond)
 
-	start := time.Now()
+	shortened := func() int { return strings.Count(testcluster.Tail(owner.Log, 1<<30), "shortening the drain") }
+	want := shortened()
 	owner.Signal(syscall.SIGTERM)
 	wait.For(t, "unready before the end", func() error {
 		resp, err := http.Get("http://" + owner.HTTP + "/readyz")
@@ -178,20 +177,20 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 	default:
 	}
 	if hurry {
+		want++
 		owner.Signal(syscall.SIGTERM)
 	}
-	require.Equal(t, 0, owner.WaitExit(), "drain deadline plus 2 s: %s", testcluster.Tail(owner.Log, 3000))
-	took := time.Since(start)
+	require.Equal(t, 0, owner.WaitExit(), "%s", testcluster.Tail(owner.Log, 3000))
+	require.Equal(t, want, shortened(), "only a second signal shortens the drain")
 	response := make([]byte, 4096)
-	upload.SetReadDeadline(time.Now().Add(time.Second))
+	upload.SetReadDeadline(time.Now().Add(time.Minute))
 	n, _ := upload.Read(response)
 	require.Contains(t, string(response[:n]), " 503 ", "the upload got a definite response")
 	owner.Start()
 	owner.WaitReady()
-	return took
 }
 
-// The node exits within 3 s, and the error names the setting and its allowed values. The failed start leaves nothing
+// The node exits, and the error names the setting and its allowed values. The failed start leaves nothing
 // that blocks the next one.
 func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 	t.Parallel()

@@ -23,7 +23,7 @@ import (
 )
 
 // All nodes move at once, and two of them swap addresses. They find each other through the seeds, and each announces
-// itself. They elect a leader within 15 s, and never have two.
+// itself. They elect a leader, in the full form within 15 s, and never have two.
 func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -56,7 +56,9 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 		return err
 	})
 	t.Logf("a write is acknowledged %s after the start", time.Since(began).Round(time.Millisecond))
-	require.Less(t, time.Since(began), scaled(15*time.Second))
+	if systems.Full() {
+		require.Less(t, time.Since(began), 15*time.Second)
+	}
 	for until := time.Now().Add(3 * time.Second); time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
 		oneLeader(t, seen, g.nodes)
 	}
@@ -68,14 +70,6 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	for _, m := range clusterOf(t, n2).Members {
 		require.Equal(t, g.byID(m.ID).Raft, m.Raft, m.ID)
 	}
-}
-
-// scaled doubles a bound in the short form, which shares its cores.
-func scaled(d time.Duration) time.Duration {
-	if os.Getenv("PENSTOCK_FULL") == "1" {
-		return d
-	}
-	return 2 * d
 }
 
 // Two of three disks are lost. recover first prints its plan, then applies it. The node leads alone with all its data,

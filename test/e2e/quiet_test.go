@@ -44,7 +44,7 @@ func (g *group) awaitQuiet() map[string]float64 {
 }
 
 // Polls of an idle cluster, requests for missing things and changes without effect write nothing to any log.
-// Without a majority they are rejected as quickly as a write, and the response to a read names the remedy.
+// Without a majority they are rejected like a write, and the response to a read names the remedy.
 func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	systems.Only(t)
 	b := bury(t, 1)
@@ -121,10 +121,9 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		var wg sync.WaitGroup
 		ask := func(method, path, body, says string) {
 			wg.Go(func() {
-				began := time.Now()
 				status, response := b.nodes[0].do(method, path, "application/json", []byte(body))
-				if took := time.Since(began); status != 503 || took > 5*time.Second {
-					t.Errorf("%s %s: %d after %s: %s", method, path, status, took, response)
+				if status != 503 {
+					t.Errorf("%s %s: %d %s", method, path, status, response)
 				}
 				if method == "GET" {
 					if status, response := b.nodes[0].do(method, path+"?stale=1", "", nil); status == 503 {

@@ -104,7 +104,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheVolumes(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{Env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}}, nowhere(6)...)
-	n.attack("every volume is full", 20*time.Second, func(i int) []byte { return poisonBatch(500*i, 500) }, func(int, string) bool {
+	n.attack("every volume is full", wait.Limit, func(i int) []byte { return poisonBatch(500*i, 500) }, func(int, string) bool {
 		return !slices.ContainsFunc(n.nodes, func(p *process) bool { return p.metric("penstock_dlq_full") == 0 })
 	})
 	n.unharmed()
@@ -116,9 +116,9 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 	t.Parallel()
 	most := scale(t, 1_000_000, 8000)
 	size := min(most/40, 10_000)
-	n := startNeighbours(t, options{Env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}}, nowhere(8)...)
-	idle := n.nodes[0].rss()
-	n.attack("poison is rejected", time.Duration(scale(t, 900, 20))*time.Second, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, response string) bool {
+	n := startNeighbours(t, options{Env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}, Profiles: true}, nowhere(8)...)
+	idle := n.nodes[0].memory()
+	n.attack("poison is rejected", 15*time.Minute, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, response string) bool {
 		return status == 429 && strings.Contains(response, "dead_letter.max_open") &&
 			n.nodes[0].metric("penstock_fsm_poison_deliveries") > 0.8*float64(most)
 	})
@@ -127,10 +127,10 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 	n.unharmed()
 	for _, p := range n.nodes {
 		open := p.metric("penstock_fsm_poison_deliveries")
-		_, anon, peak := p.memoryOf()
-		t.Logf("%s: %.0f dead letters, %d MiB anonymous, peak %d MiB, idle %d MiB", p.ID, open, anon/mib, peak/mib, idle/mib)
+		used := p.memory()
+		t.Logf("%s: %.0f dead letters, %d MiB, idle %d MiB", p.ID, open, used/mib, idle/mib)
 		require.Less(t, open, 0.9*float64(most))
-		require.Less(t, anon, idle+int64(most)<<10+int64(scale(t, 256, 64))*mib, "1 KiB for each, and space for garbage")
+		require.Less(t, used, idle+int64(most)<<10+int64(scale(t, 256, 64))*mib, "1 KiB for each, and space for caches and garbage")
 	}
 }
 
@@ -139,7 +139,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{SegmentBytes: "1MiB", SnapshotBytes: "1MiB", MaxBytes: "48MiB", TrailingEntries: 16}, nowhere(1)...)
-	n.attack("the backlog is rejected", 20*time.Second, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, response string) bool {
+	n.attack("the backlog is rejected", wait.Limit, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, response string) bool {
 		require.NotEqual(t, 507, status, response)
 		return status == 429 && strings.Contains(response, "quota of the log")
 	})

@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"io"
 	"os/exec"
 	"testing"
 	"time"
@@ -25,20 +27,28 @@ func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	put()
 	_, err := c.Send(ctx, "again", batch("old", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
-	ended, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ended, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	var shown, said bytes.Buffer
+	var said bytes.Buffer
 	tail := exec.CommandContext(ended, binary, "--addr", g.nodes[0].HTTP, "tail", "-f", "again")
-	tail.Stdout, tail.Stderr = &shown, &said
+	tail.Stderr = &said
+	stdout, err := tail.StdoutPipe()
+	require.NoError(t, err)
 	require.NoError(t, tail.Start())
-	time.Sleep(time.Second) // it has shown the old event, and waits
+	shown := bufio.NewReader(stdout)
+	first, err := shown.ReadString('\n')
+	require.NoError(t, err)
+	require.Contains(t, first, "old-0")
+
 	require.NoError(t, c.DeleteChannel(ctx, "again", client.PutOptions{Discard: true}))
 	put()
 	_, err = c.Send(ctx, "again", batch("new", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
+
+	rest, err := io.ReadAll(shown)
+	require.NoError(t, err)
 	err = tail.Wait()
-	require.NoError(t, ended.Err(), "tail silently skips the new events: %s", shown.String())
+	require.NoError(t, ended.Err(), "tail silently skips the new events: %s", rest)
 	require.Error(t, err)
-	require.Contains(t, shown.String(), "old-0")
 	require.Contains(t, said.String(), "deleted")
 }

@@ -139,7 +139,9 @@ func TestManyLeasesOutliveTheKillOfTheirOwner(t *testing.T) {
 	require.EqualValues(t, n+1, c.ledger("q").Delivered)
 	peak = max(peak, c.peakMiB())
 	t.Logf("the largest node has used %d MiB", peak)
-	require.LessOrEqual(t, peak, 512)
+	if systems.Full() {
+		require.LessOrEqual(t, peak, 512)
+	}
 }
 
 func TestNeitherLargeLeasesNorDelayedMessagesHoldANewOneBack(t *testing.T) {

@@ -44,6 +44,7 @@ type Options struct {
 
 	Env       []string // added to the environment of each process
 	OpenFiles int      // each process's limit on open files; 0 keeps the test's own limit
+	Profiles  bool     // opens each node's debug port
 
 	// Token and TLS configure the clients that the cluster hands out. A nil TLS means plain HTTP.
 	Token string
@@ -115,6 +116,9 @@ func (c *Cluster) NewNode(id string) *Node {
 		Config:        base + ".yaml",
 		Log:           base + ".log",
 		cluster:       c,
+	}
+	if c.Profiles {
+		n.Debug = launch.FreeAddr(c.t)
 	}
 	c.Nodes = append(c.Nodes, n)
 	return n

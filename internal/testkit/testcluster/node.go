@@ -31,8 +31,8 @@ type Node struct {
 	Binary string
 	Env    []string // added to the cluster's variables
 
-	// These are the addresses on which the node listens.
-	HTTP, Raft, Gossip string
+	// These are the addresses on which the node listens. Debug is empty without [Options.Profiles].
+	HTTP, Raft, Gossip, Debug string
 
 	// These are the paths of the node's files. The output of every start is appended to Log.
 	DataDir, DeadLetterDir, Config, Log string
@@ -55,8 +55,8 @@ func (n *Node) WriteConfig(seeds []string) {
 	c := n.cluster
 	var b strings.Builder
 
-	fmt.Fprintf(&b, "node: {id: %s, data_dir: %s, http: %q, raft: %q, gossip: %q, debug: \"\"}\n",
-		n.ID, n.DataDir, n.HTTP, n.Raft, n.Gossip)
+	fmt.Fprintf(&b, "node: {id: %s, data_dir: %s, http: %q, raft: %q, gossip: %q, debug: %q}\n",
+		n.ID, n.DataDir, n.HTTP, n.Raft, n.Gossip, n.Debug)
 
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n", c.Name)
 	if !c.Single {

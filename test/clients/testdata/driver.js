@@ -45,6 +45,14 @@ function verify(c) {
   });
 }
 
+function liveBytes() {
+  if (!global.gc) throw new Error("the driver needs --expose-gc");
+  global.gc();
+  global.gc(); // buffers are freed in the background, and the next collection waits for that
+  const { heapUsed, external } = process.memoryUsage();
+  return heapUsed + external;
+}
+
 /** @param {Fields} c @returns {Promise<Fields | void>} */
 async function obey(c) {
   switch (c.op) {
@@ -70,6 +78,8 @@ async function obey(c) {
       return producer.close(waitOptions(c));
     case "verify":
       return { deliveries: verify(c) };
+    case "heap":
+      return { heap: liveBytes() };
   }
 }
 

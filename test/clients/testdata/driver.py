@@ -3,11 +3,13 @@
 import asyncio
 import base64
 import functools
+import gc
 import json
 import logging
 import os
 import ssl
 import sys
+import tracemalloc
 from concurrent.futures import Future
 from datetime import datetime
 from typing import Any, TypeVar
@@ -80,6 +82,14 @@ def verify(c: Fields) -> list[Fields]:
     ]
 
 
+def live_bytes() -> int:
+    """Counts from the first call, because tracing slows every allocation down."""
+    if not tracemalloc.is_tracing():
+        tracemalloc.start()
+    gc.collect()
+    return tracemalloc.get_traced_memory()[0]
+
+
 def drive() -> None:
     for line in sys.stdin.buffer:
         c = json.loads(line)
@@ -99,6 +109,8 @@ def drive() -> None:
                     producer.close(seconds(c))
                 case "verify":
                     result["deliveries"] = verify(c)
+                case "heap":
+                    result["heap"] = live_bytes()
         except (ValueError, TimeoutError, penstock.Unverified) as error:
             result["error"] = str(error)
         report("returned", **result)
@@ -122,6 +134,8 @@ async def drive_asyncio() -> None:
                     await asyncio.sleep(0)  # lets the callbacks of the future run
                 case "close":
                     await producer.close(seconds(c))
+                case "heap":
+                    result["heap"] = live_bytes()
         except (ValueError, TimeoutError) as error:
             result["error"] = str(error)
         report("returned", **result)
