@@ -13,7 +13,7 @@ export GOFLAGS     := $(filter-out $(GO_FLAGS),$(shell $(GO) env GOFLAGS)) $(GO_
 export CGO_ENABLED := 0
 export GO
 export PENSTOCK_BINARY := $(CURDIR)/bin/penstock
-# Less garbage collection makes the compiler faster. Tests must not inherit this, because some measure memory.
+# Less garbage collection makes the compiler faster. The nodes that tests start must not inherit this.
 COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 

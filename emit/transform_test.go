@@ -18,6 +18,7 @@ import (
 	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/systems"
 )
 
 // sinkFunc is a sink that joins batches.
@@ -74,6 +75,7 @@ func TestAFailedTransformDoesNotCloseTheBreaker(t *testing.T) {
 }
 
 func TestTheResultsOfRunningAttemptsShareOneLimit(t *testing.T) {
+	systems.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Int32
 		release := make(chan struct{})

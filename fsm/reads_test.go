@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"os"
 	"reflect"
 	"slices"
 	"testing"
@@ -13,12 +12,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/spec"
+	"penstock/internal/testkit/systems"
 )
 
 // inWorlds calls the function that check returns after every entry of some logs.
 func inWorlds(t *testing.T, seeds uint64, check func(t *testing.T, w *world) func(index, term uint64, data []byte, results [][]byte)) {
-	if os.Getenv("PENSTOCK_FULL") == "1" {
+	switch {
+	case systems.Full():
 		seeds *= 6
+	case !systems.On(): // "make test-systems" plays all of them
+		seeds = max(seeds/3, 1)
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

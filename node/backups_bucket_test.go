@@ -23,6 +23,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/testkit/agekey"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 	"penstock/node/config"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
@@ -179,6 +180,7 @@ func TestBucketRestoreAfterDamageFailsClearlyOrHasTheRightHash(t *testing.T) {
 }
 
 func TestBucketOutageNeitherDelaysIngestNorFillsTheLog(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		store, cfg := newMemoryBucket(), single(t)

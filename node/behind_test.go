@@ -11,6 +11,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 )
 
 // shop is an incident whose emitter the test declares, and whose producer sends three events a second.
@@ -268,6 +269,7 @@ func TestADryRunShowsAFilterWithoutEscapes(t *testing.T) {
 }
 
 func TestALongOutageIsOneFindingThatEndsSoonAfterIt(t *testing.T) {
+	systems.Only(t)
 	withShop(t, "none", "", func(t *testing.T, s *shop) {
 		s.respondWith(func(w http.ResponseWriter, _, _ string) { w.WriteHeader(http.StatusInternalServerError) })
 		s.sellFor(10 * time.Minute)

@@ -167,8 +167,8 @@ func TestAReplayOfAnEventThatIsNotDueWaitsForItsTime(t *testing.T) {
 				url := bubble.Server(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { arrived <- r.Header })).URL
 				hook := `{"name":"w","kind":"webhook","deliver_at":%q,"webhook":{"url":%q}}`
 				q.declare("", "", fmt.Sprintf(hook, "data.misspelt", url))
-				due := time.Now().Add(2 * time.Minute)
-				q.operate("channels/c/events", dueIn(2*time.Minute))
+				due := time.Now().Add(40 * time.Second)
+				q.operate("channels/c/events", dueIn(40*time.Second))
 				poison := q.letters("w", "poison")
 				require.Len(t, poison, 1)
 				q.declare("", "", fmt.Sprintf(hook, "data.at", url))

@@ -12,6 +12,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 )
 
 // fanOut is the channel c, whose webhooks all go to one receiver.
@@ -51,32 +52,33 @@ func unfiltered(int) params { return params{} }
 
 func filtered(i int) params { return params{"filter": fmt.Sprint("data.k == ", i)} }
 
+func TestOutcomesThatNobodyWaitsForShareTheEntriesOfEvents(t *testing.T) {
+	checkEntriesPerEvent(t, 1, 1, unfiltered, 1.1)
+}
+
 func TestOutcomesAndVerdictsThatNobodyWaitsForShareTheEntriesOfEvents(t *testing.T) {
-	for name, c := range map[string]struct {
-		emitters, deliveries int
-		with                 func(int) params
-		most                 float64
-	}{
-		"one webhook": {1, 1, unfiltered, 1.1},
-		"64 webhooks": {64, 64, unfiltered, 1.1},
-		"64 filters":  {64, 1, filtered, 2.1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withQueues(t, 3, func(t *testing.T, q queues) {
-				const events = 30
-				f := newFanOut(q, c.emitters, c.with)
-				before := q.nodes[0].metric("penstock_fsm_applied_index")
-				for i := range events {
-					f.post(i)
-					time.Sleep(100 * time.Millisecond)
-					require.EqualValues(t, (i+1)*c.deliveries, f.arrived.Load(), "no delivery waits for a deferred command")
-				}
-				time.Sleep(time.Second)
-				require.Zero(t, f.pending())
-				require.LessOrEqual(t, (q.nodes[0].metric("penstock_fsm_applied_index")-before)/events, c.most)
-			})
-		})
-	}
+	systems.Only(t)
+	t.Run("64 webhooks", func(t *testing.T) { checkEntriesPerEvent(t, 64, 64, unfiltered, 1.1) })
+	t.Run("64 filters", func(t *testing.T) { checkEntriesPerEvent(t, 64, 1, filtered, 2.1) })
+}
+
+// checkEntriesPerEvent sends events to a fan-out that makes the given deliveries for each, and bounds their log entries.
+func checkEntriesPerEvent(t *testing.T, emitters, deliveries int, with func(int) params, most float64) {
+	withQueues(t, 3, func(t *testing.T, q queues) {
+		const events = 30
+		f := newFanOut(q, emitters, with)
+		before := q.nodes[0].metric("penstock_fsm_applied_index")
+
+		for i := range events {
+			f.post(i)
+			time.Sleep(100 * time.Millisecond)
+			require.EqualValues(t, (i+1)*deliveries, f.arrived.Load(), "no delivery waits for a deferred command")
+		}
+		time.Sleep(time.Second)
+
+		require.Zero(t, f.pending())
+		require.LessOrEqual(t, (q.nodes[0].metric("penstock_fsm_applied_index")-before)/events, most)
+	})
 }
 
 // The second outcome waits for the proposal of the first, and is then deferred itself.

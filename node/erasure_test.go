@@ -41,7 +41,7 @@ type quietCluster struct {
 // withQuietCluster configures size nodes, and starts all but the spare ones.
 func withQuietCluster(t *testing.T, size, spare int, tune func(*config.Config), test func(t *testing.T, c *quietCluster)) {
 	if systems.Race() && size > 1 { // it would take minutes; the tests of one node look for races
-		systems.RunsWith(t, "test")
+		systems.RunsWith(t, "test or test-systems")
 	}
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
@@ -213,58 +213,58 @@ func TestErasureCoversTheDeadLettersOfAFormerActiveNode(t *testing.T) {
 	})
 }
 
-func TestErasureLeavesOnlyNeededPayloadsInTheFilesOfAQuietCluster(t *testing.T) {
+func TestErasureLeavesOnlyNeededPayloadsInTheFilesOfAQuietNode(t *testing.T) {
 	t.Parallel()
-	for name, setup := range map[string]struct {
-		size, spare int
-		tune        func(*config.Config)
-	}{
-		"one node":                  {1, 0, func(*config.Config) {}},
-		"three nodes and a new one": {4, 1, func(*config.Config) {}},
-		"a bucket with a standby":   {2, 0, logInBucket},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			withQuietCluster(t, setup.size, setup.spare, setup.tune, func(t *testing.T, c *quietCluster) {
-				c.sendMarks()
-				all := slices.Concat(neededMarks, releasedMarks)
-				require.ElementsMatch(t, all, c.stored().names(), "the search finds them")
-				require.ElementsMatch(t, all, c.backedUp().names())
-				c.releaseMarks()
-				require.Positive(t, c.metric(0, "retention_unerased_seconds"))
+	checkQuietErasure(t, 1, 0, func(*config.Config) {})
+}
 
-				time.Sleep(shortMaxAge)
-				stored := c.stored()
-				require.Equal(t, neededMarks, stored.names(), stored)
-				require.Equal(t, neededMarks, c.backedUp().names())
-				if setup.spare > 0 {
-					c.startNode(c.running)
-					time.Sleep(5 * time.Second)
-					c.must("POST /v1/cluster/members", `{"id":"n4"}`)
-					c.awaitReady(c.running)
-					joined := marks{}
-					joined.searchDirectory(c.nodes[c.running].cfg.Node.DataDir)
-					require.Equal(t, neededMarks, joined.names())
-				}
+func TestErasureLeavesOnlyNeededPayloadsInTheFilesOfAQuietCluster(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	t.Run("three nodes and a new one", func(t *testing.T) { checkQuietErasure(t, 4, 1, func(*config.Config) {}) })
+	t.Run("a bucket with a standby", func(t *testing.T) { checkQuietErasure(t, 2, 0, logInBucket) })
+}
 
-				c.acknowledge("acknowledged-later") // it shares its carried copy with a pending event
-				c.up.Store(true)
-				c.must("POST /v1/emitters/batch/batch/retry", `{}`)
-				time.Sleep(5 * time.Second)
-				c.mu.Lock()
-				require.Equal(t, []string{"pending-in-batch"}, c.received.names())
-				c.mu.Unlock()
-				time.Sleep(shortMaxAge)
-				stored = c.stored()
-				require.Equal(t, []string{"dead", "pending"}, stored.names(), stored)
-				require.Contains(t, c.must("GET /v1/dlq/export?channel=rejected", ""), "MARK:dead:KRAM")
-				c.acknowledge("pending")
-			})
-		})
-	}
+func checkQuietErasure(t *testing.T, size, spare int, tune func(*config.Config)) {
+	withQuietCluster(t, size, spare, tune, func(t *testing.T, c *quietCluster) {
+		c.sendMarks()
+		all := slices.Concat(neededMarks, releasedMarks)
+		require.ElementsMatch(t, all, c.stored().names(), "the search finds them")
+		require.ElementsMatch(t, all, c.backedUp().names())
+		c.releaseMarks()
+		require.Positive(t, c.metric(0, "retention_unerased_seconds"))
+
+		time.Sleep(shortMaxAge)
+		stored := c.stored()
+		require.Equal(t, neededMarks, stored.names(), stored)
+		require.Equal(t, neededMarks, c.backedUp().names())
+		if spare > 0 {
+			c.startNode(c.running)
+			time.Sleep(5 * time.Second)
+			c.must("POST /v1/cluster/members", `{"id":"n4"}`)
+			c.awaitReady(c.running)
+			joined := marks{}
+			joined.searchDirectory(c.nodes[c.running].cfg.Node.DataDir)
+			require.Equal(t, neededMarks, joined.names())
+		}
+
+		c.acknowledge("acknowledged-later") // it shares its carried copy with a pending event
+		c.up.Store(true)
+		c.must("POST /v1/emitters/batch/batch/retry", `{}`)
+		time.Sleep(5 * time.Second)
+		c.mu.Lock()
+		require.Equal(t, []string{"pending-in-batch"}, c.received.names())
+		c.mu.Unlock()
+		time.Sleep(shortMaxAge)
+		stored = c.stored()
+		require.Equal(t, []string{"dead", "pending"}, stored.names(), stored)
+		require.Contains(t, c.must("GET /v1/dlq/export?channel=rejected", ""), "MARK:dead:KRAM")
+		c.acknowledge("pending")
+	})
 }
 
 func TestErasureEndsWhenOnlyNeededPayloadsAreLeft(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	withQuietCluster(t, 3, 0, func(*config.Config) {}, func(t *testing.T, c *quietCluster) {
 		c.declare("jobs", "0s", `"kind":"queue"`)
@@ -308,6 +308,7 @@ func TestErasureMeetsItsDeadlineUnderTrafficBesideALargeBacklog(t *testing.T) {
 }
 
 func TestErasureFollowsTheShortestDeadlineOfAnyNode(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	onlyTheLast := func(c *config.Config) {
 		if c.Node.ID != "n3" {

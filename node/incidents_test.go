@@ -85,10 +85,18 @@ var (
 		},
 		within: failureNamedWithin, kind: "channel-full", severity: apitype.Critical, says: []string{"exports is full", "MiB", "shop at 127.0.0.1"},
 	}
+	destinationOutage = trouble{
+		name: "the destination has an outage, and nobody retries", begin: billingResponds(502, "no upstream"),
+		within: failureNamedWithin, kind: "destination-down", severity: apitype.Critical, says: []string{"orders/billing", "502"},
+	}
+	revokedToken = trouble{
+		name: "the producer's token is revoked", begin: func(p *pilot) { p.writeTokens("") }, fix: restoreTokens,
+		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "revoked", "the token shop"},
+	}
 )
 
 var troubles = []trouble{
-	slowDestination, deadWorker, fullLog,
+	slowDestination, deadWorker, fullLog, destinationOutage, revokedToken,
 	{
 		name: "a node is killed", nodes: 3, begin: func(p *pilot) { p.killNode(2) },
 		fix:    func(p *pilot) { p.nodes[2].stop(); p.startNode(2) },
@@ -132,10 +140,6 @@ var troubles = []trouble{
 		within: failureNamedWithin, kind: "destination-down", severity: apitype.Critical, says: []string{"orders/billing", "expired"},
 	},
 	{
-		name: "the destination has an outage, and nobody retries", begin: billingResponds(502, "no upstream"),
-		within: failureNamedWithin, kind: "destination-down", severity: apitype.Critical, says: []string{"orders/billing", "502"},
-	},
-	{
 		name: "the destination rejects the events", begin: billingResponds(422, "currency is required"),
 		fix: func(p *pilot) {
 			p.must("POST /v1/jobs", `{"channel":"orders","emitter":"billing","kind":"dead_letters","reason":"it is fixed"}`)
@@ -170,10 +174,6 @@ var troubles = []trouble{
 	{
 		name: "the producer renames a field", begin: inWorld(func(w *world) { w.shopSends = func(int64) string { return `{"amount":5000}` } }),
 		within: otherNamedWithin, kind: "filter-mismatch", severity: apitype.Critical, says: []string{"orders/large", "cents"},
-	},
-	{
-		name: "the producer's token is revoked", begin: func(p *pilot) { p.writeTokens("") }, fix: restoreTokens,
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "revoked", "the token shop"},
 	},
 	{
 		name: "the producer's token expires", fix: restoreTokens,
@@ -314,11 +314,22 @@ func (p *pilot) suffer(within time.Duration, all ...trouble) {
 }
 
 func TestStatusNamesEachIncidentAndIsClearSoonAfterIt(t *testing.T) {
+	systems.Only(t)
 	if systems.Race() { // it would take five minutes; the test of three incidents looks for races
-		systems.RunsWith(t, "test")
+		systems.RunsWith(t, "test-systems")
 	}
+	sufferEach(t, troubles...)
+}
+
+// This is the short form of the test above, with one incident at an emitter and one at a channel.
+func TestStatusNamesAnOutageAndARevokedToken(t *testing.T) {
+	sufferEach(t, destinationOutage, revokedToken)
+}
+
+// sufferEach plays each of the troubles in a pilot of its own.
+func sufferEach(t *testing.T, all ...trouble) {
 	t.Parallel()
-	for _, tr := range troubles {
+	for _, tr := range all {
 		t.Run(tr.name, func(t *testing.T) {
 			t.Parallel()
 			withPilot(t, max(tr.nodes, 1), tr.tune, func(_ *testing.T, p *pilot) { p.suffer(tr.within, tr) })
@@ -327,11 +338,13 @@ func TestStatusNamesEachIncidentAndIsClearSoonAfterIt(t *testing.T) {
 }
 
 func TestStatusNamesThreeIncidentsAtOnce(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	withPilot(t, 1, fullLog.tune, func(_ *testing.T, p *pilot) { p.suffer(otherNamedWithin, fullLog, deadWorker, slowDestination) })
 }
 
 func TestStatusHasNoFindingForEventsThatAreNotDue(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	withPilot(t, 1, nil, func(t *testing.T, p *pilot) {
 		p.change(func(w *world) { w.shopIsDown, w.githubIsDown = true, true })

@@ -170,6 +170,7 @@ func leastWorkByPrice(t *testing.T, n *Node, address string, request []byte) wor
 }
 
 func TestNoRequestWithoutACredentialCostsMuchMoreThanItsPrice(t *testing.T) {
+	systems.Only(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each thread would fill its own pools
 	bubble.Test(t, func(t *testing.T) {
 		n, r := startForPrices(t)

@@ -19,6 +19,7 @@ import (
 
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/sqsclient"
+	"penstock/internal/testkit/systems"
 	"penstock/node/api"
 	"penstock/node/api/listen"
 	"penstock/node/config"
@@ -88,6 +89,7 @@ func liveHeap() int64 {
 }
 
 func TestAnUnreadResponseHoldsNoEscapedCopyOfItsMessage(t *testing.T) {
+	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) { // not in parallel, because it measures the whole process
 		const receives, size = 8, 1 << 20
 		cfg := single(t)

@@ -16,6 +16,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/node/config"
@@ -73,6 +74,7 @@ func bytesUntilReady(t *testing.T, killed config.Config) int64 {
 }
 
 func TestAStartReadsNoMoreOfALongLogThanOfAShortOne(t *testing.T) {
+	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) {
 		readWith := func(mib int) int64 {
 			cfg := single(t)
@@ -127,6 +129,7 @@ func stoppedWithABadBit(t *testing.T, cfg config.Config) config.Config {
 }
 
 func TestABurstIsCheckpointedWithoutWaitingForASnapshot(t *testing.T) {
+	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
 		r := withBacklog(t, cfg, 40) // in less than the 30 s between routine checkpoints

@@ -14,10 +14,12 @@ import (
 	"penstock/internal/certs"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/systems"
 	"penstock/node/config"
 )
 
 func TestANodeNamesItsOwnExpiredCertificate(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()

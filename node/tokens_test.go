@@ -15,9 +15,11 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/sqsclient"
+	"penstock/internal/testkit/systems"
 )
 
 func TestATokenIsRotatedAndExpiresOnEveryNodeAndPort(t *testing.T) {
+	systems.Only(t)
 	const oldToken, newToken = "the-old-token-of-the-deployer", "the-new-token-of-the-deployer"
 	t.Parallel()
 	withPilot(t, 3, nil, func(t *testing.T, p *pilot) {

@@ -17,6 +17,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/sqsclient"
+	"penstock/internal/testkit/systems"
 	"penstock/node/storage"
 )
 
@@ -57,6 +58,7 @@ func (p *pilot) sendMarked(prefix string) (marks []string, slowest time.Duration
 }
 
 func TestWarmCopyCostsTheVotersNothingAndItsLagIsNamed(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	withPilot(t, 3, nil, func(t *testing.T, p *pilot) {
 		_, alone := p.sendMarked("alone")

@@ -54,18 +54,13 @@ unit_packages() {
 	with_tests ./node ./fsm ./cluster ./wal ./emit ./node/api ./... "$module/client/..." "$module/plugin/..." | grep -v "^$module/test/"
 }
 
-# compile FLAG... PACKAGE... compiles tests without linking them. It is faster than go test, because it can turn the
-# garbage collector down. Tests must not inherit that, because some measure memory. go test then reports any error.
-compile() { GOGC=400 "$go" list -e -export -test "$@" >/dev/null; }
+# Less garbage collection saves CPU time in the compiler, the linker and the tests.
+packages() { GOGC=400 go_test -p "$jobs" $(unit_packages) ./test/repo; }
 
-packages() {
-	compile $(unit_packages) ./test/repo
-	go_test -p "$jobs" $(unit_packages) ./test/repo
-}
-
+# With the race detector, tests need too much memory for that. So only their compilation gets the higher GOGC.
 race() {
 	export CGO_ENABLED=1
-	compile "${race_flags[@]}" $(unit_packages)
+	GOGC=400 "$go" list -e -export -test "${race_flags[@]}" $(unit_packages) >/dev/null # go test reports any error
 	go_test "${race_test_flags[@]}" -p "$jobs" $(unit_packages)
 }
 
@@ -101,6 +96,8 @@ systems() {
 	done
 	# These try every damaged bit of a log. In all other suites they take a sample.
 	go_test -run 'TestEach.*OfALogIsClassified' ./wal || status=1
+	# The random logs of the state machine have more seeds here.
+	go_test ./fsm || status=1
 	wait $! || status=1
 	return $status
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/cores"
+	"penstock/internal/testkit/systems"
 )
 
 func compiled(t *testing.T, raw string) *Schema {
@@ -70,6 +71,7 @@ func expression(depth int) string {
 // Each level of the data multiplies the visits of the level above. So visits per value times the number of values is
 // not an upper bound.
 func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
+	systems.Only(t)
 	for name, c := range map[string]struct{ schema, fine, costly string }{
 		"two references": {`{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`, nestedLists(10), nestedLists(40)},
 		"a syntax tree":  {tree, expression(8), expression(400)},
@@ -93,6 +95,7 @@ func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
 
 // An expensive keyword either reaches the step limit or stops at the deadline.
 func TestExpensiveKeywordsAreStopped(t *testing.T) {
+	systems.Only(t)
 	numbers := listOf(12_000, func(i int) string { return fmt.Sprint(i) })
 	names := listOf(7000, func(i int) string { return fmt.Sprintf(`"n%d"`, i) })
 	patterns := listOf(2000, func(i int) string { return fmt.Sprintf(`"^x%d[a-z]*$":true`, i) })
@@ -264,6 +267,7 @@ func TestOrdinarySchemasTakeOrdinaryEvents(t *testing.T) {
 
 // An event that takes many steps gets the same verdict, but without the reasons. They would take hundreds of megabytes.
 func TestALargeEventIsCheckedWithoutLocatingTheViolation(t *testing.T) {
+	systems.Only(t)
 	const judged = "too complex to locate"
 	for name, c := range map[string]struct{ schema, of, fits, not string }{
 		"plain":       {`{"items":{"type":"number"}}`, "1", "2", `"x"`},

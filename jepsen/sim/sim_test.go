@@ -95,6 +95,7 @@ func TestAClusterReplaysOneEventAndIsMonitoredDuringAPartition(t *testing.T) {
 }
 
 func TestAClusterKeepsItsBatchesWhileATransformBreaksAndIsFixed(t *testing.T) {
+	systems.Only(t)
 	p := small(
 		step{At: 2 * time.Second, For: 5 * time.Second, Kind: "transform", Target: "a1"},
 		step{At: 4 * time.Second, For: 4 * time.Second, Kind: "dest-no-response", Target: "a1"},

@@ -17,6 +17,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 )
 
 // meteredClient takes pause for each piece of a response. Without a pause, it measures the heap at the first piece.
@@ -73,6 +74,7 @@ func (s *surface) putOffsets(n int) {
 }
 
 func TestALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
+	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) {
 		const n = 300
 		s := newSurface(t)

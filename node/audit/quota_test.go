@@ -188,8 +188,9 @@ func TestRoutineActionsAreNeverRejectedAndLockNobodyOut(t *testing.T) {
 }
 
 func TestOneAdminCanCreateAndDeleteAllChannelsInADayWithARecordOfEach(t *testing.T) {
+	systems.Only(t)
 	if systems.Race() { // it would take two minutes, and starts no goroutine
-		systems.RunsWith(t, "test")
+		systems.RunsWith(t, "test-systems")
 	}
 	b := testbed.New(t)
 	trail := newTrail(b)
