@@ -24,6 +24,7 @@ func (n *Node) openUploader() {
 	uploader := chain.New(chain.Config{
 		FullEvery: c.Every.Duration(), LogEvery: c.LogEvery.Duration(), Keep: c.Keep, Timeout: c.Timeout.Duration(),
 		HoldFor: min(holdForBackup, n.cfg.WAL.MaxAge.Duration()/4), EncryptTo: n.backupRecipients,
+		Sizes: n.opts.Sizes.Backup,
 	}, chain.Deps{
 		Cluster: n.cluster, Machine: n.machine, Log: n.wal, Take: n.backups.Take, Connect: n.openBackupBucket,
 		LeaderProgress: n.leaderBackupProgress, Version: n.opts.Version, Logger: n.log,

@@ -32,9 +32,20 @@ type memoryBucket struct {
 	puts    int
 	// fault, if set, is called before each request, which fails with its error.
 	fault func(ctx context.Context, method string) error
+	// sizes is for the nodes that back up to this bucket.
+	sizes chain.Sizes
 }
 
-func newMemoryBucket() *memoryBucket { return &memoryBucket{objects: map[string][]byte{}} }
+// newMemoryBucket gets even the backup of an empty cluster in several parts, and a burst of events in several uploads.
+func newMemoryBucket() *memoryBucket {
+	return &memoryBucket{
+		objects: map[string][]byte{},
+		sizes:   chain.Sizes{PartBytes: 1 << 10, LogBytes: 16 << 10},
+	}
+}
+
+// newUncutBucket gets each upload as one object, for the tests that count uploads by their objects or requests.
+func newUncutBucket() *memoryBucket { return &memoryBucket{objects: map[string][]byte{}} }
 
 func hanging(ctx context.Context, _ string) error {
 	<-ctx.Done()
@@ -148,7 +159,7 @@ func withBackupBucket(cfg config.Config) config.Config {
 }
 
 // runOnBuckets starts a node, and does not wait for it. log is nil unless the node has its log in a bucket.
-func runOnBuckets(t *testing.T, cfg config.Config, backups, log bucket.Store) exposed {
+func runOnBuckets(t *testing.T, cfg config.Config, backups *memoryBucket, log bucket.Store) exposed {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{t: t, cfg: cfg, stop: cancel, done: make(chan error, 1)}
 	opts := quiet(t)
@@ -156,6 +167,7 @@ func runOnBuckets(t *testing.T, cfg config.Config, backups, log bucket.Store) ex
 	opts.Logger = slog.New(slog.NewTextHandler(&r.log, nil))
 	opts.Host.BackupBucket = backups
 	opts.Host.Bucket = log
+	opts.Sizes.Backup = backups.sizes
 	opts.GossipKeys = [][]byte{make([]byte, 32)}
 	n, err := open(t.Context(), cfg, opts.withDefaults(cfg))
 	require.NoError(t, err)

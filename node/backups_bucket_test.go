@@ -108,7 +108,7 @@ func TestBucketRestoreAfterDamageFailsClearlyOrHasTheRightHash(t *testing.T) {
 	t.Parallel()
 	for _, encrypted := range []bool{false, true} {
 		bubble.Run(t, fmt.Sprint("encrypted=", encrypted), func(t *testing.T) {
-			whole, foreign, cfg := newMemoryBucket(), newMemoryBucket(), single(t)
+			whole, foreign, cfg := newUncutBucket(), newUncutBucket(), single(t)
 			cfg.Backup.Every = spec.Duration(30 * time.Second)
 			var identities encryption.Identities
 			if encrypted {
@@ -278,7 +278,7 @@ func TestBucketCheckFindsAMissingObjectAndStartsANewChain(t *testing.T) {
 func TestBucketPruningKeepsThePromisedHistoryAndOtherClusters(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		store := newMemoryBucket()
+		store := newUncutBucket()
 		earlier := startBackedUp(t, single(t), store)
 		earlierID := earlier.node.cluster.Status().ClusterID
 		earlier.end()
@@ -417,7 +417,7 @@ func TestBucketRestoreOfAnOldMomentOntoALogInABucketDeliversPendingEvents(t *tes
 func TestBucketLacksOnlyTheEventsOfTheLastIntervalAndUpload(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		store, cfg := newMemoryBucket(), single(t)
+		store, cfg := newUncutBucket(), single(t)
 		e := startBackedUp(t, cfg, store)
 		store.inject(func(context.Context, string) error {
 			time.Sleep(500 * time.Millisecond)
@@ -439,7 +439,7 @@ func TestBucketLacksOnlyTheEventsOfTheLastIntervalAndUpload(t *testing.T) {
 func TestBucketGetsNoExtraUploadsWhileAFullBackupWaitsForADownload(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		store, cfg := newMemoryBucket(), single(t)
+		store, cfg := newUncutBucket(), single(t)
 		cfg.Backup.Every = spec.Duration(2 * time.Second)
 		e := startBackedUp(t, cfg, store)
 		download := func(context.Context, archive.Header, func(io.Writer) error) error {

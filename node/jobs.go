@@ -13,6 +13,7 @@ func (n *Node) openJobs() {
 	n.jobs = job.New(job.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Log: n.history, Reader: n.reader, Cluster: n.cluster,
 		Filters: n.filters, Queues: n.queues, Logger: n.log,
+		PageEvents: n.opts.Sizes.MovePageEvents,
 	})
 	n.registry.MustRegister(job.NewMetrics(n.machine))
 }

@@ -321,6 +321,7 @@ func (n *Node) openRetention() {
 		Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Log: n.wal, SegmentBytes: int64(n.cfg.WAL.SegmentBytes),
 		MaxBytes: n.wal.Stats().MaxBytes, MaxOpen: int64(n.cfg.DeadLetter.MaxOpen),
 		Trailing: uint64(n.cfg.Cluster.TrailingEntries), Logger: n.log,
+		CarrySizes: n.opts.Sizes.Carry,
 	}
 	n.retention.Eraser = &retention.Eraser{
 		Deadline: n.storage.Deadline(), Log: n.wal, Machine: n.machine, Oldest: n.home.Oldest, Now: n.cluster.Now,

@@ -71,6 +71,7 @@ func quiet(t *testing.T) Options {
 		Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard, Network: bubble.Network(t),
 		Host:  storage.Host{Clock: clock.Source{Wall: time.Now, SinceBoot: sinceBoot, Boot: "test"}},
 		Fatal: func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
+		Sizes: Sizes{MovePageEvents: 3},
 	}
 }
 

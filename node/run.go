@@ -19,6 +19,8 @@ import (
 	"penstock/node/config"
 	"penstock/node/console"
 	"penstock/node/storage"
+	"penstock/node/storage/backup/chain"
+	"penstock/node/storage/retention"
 	"penstock/node/telemetry"
 )
 
@@ -52,6 +54,16 @@ type Options struct {
 	Host    storage.Host
 	Network vnet.Network
 	Plugins pluginhost.StandIn
+
+	Sizes Sizes
+}
+
+// Sizes replaces the sizes at which a node cuts its work into pieces. Tests and the simulator make them small, so that
+// ordinary runs cross these boundaries. No configuration sets them, and a zero field keeps the real size.
+type Sizes struct {
+	Backup         chain.Sizes
+	Carry          retention.CarrySizes
+	MovePageEvents int
 }
 
 // Info describes a ready node.

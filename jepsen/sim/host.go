@@ -19,6 +19,8 @@ import (
 	"penstock/node"
 	"penstock/node/config"
 	"penstock/node/storage"
+	"penstock/node/storage/backup/chain"
+	"penstock/node/storage/retention"
 )
 
 // The directories of a machine. They share one volume, but a lost disk takes only dataDir.
@@ -109,6 +111,24 @@ func (h *host) config() config.Config {
 	return c
 }
 
+// sizes are small in three seeds of four, because a run has too little data to fill a real part, page or carry command.
+func (h *host) sizes() node.Sizes {
+	if newDice(h.run.plan.Seed + 1).oneIn(4) {
+		return node.Sizes{}
+	}
+	return node.Sizes{
+		Backup: chain.Sizes{
+			PartBytes: 64 << 10,
+			LogBytes:  96 << 10,
+		},
+		Carry: retention.CarrySizes{
+			List:   8,
+			Events: 16,
+		},
+		MovePageEvents: 3,
+	}
+}
+
 func (h *host) clock() clock.Source {
 	booted := h.booted
 	return clock.Source{
@@ -136,6 +156,7 @@ func (h *host) start() {
 			Bucket: bucketClient{h.run.bucket, p}, BackupBucket: bucketClient{h.run.backups.store, p},
 		},
 		Network: p.network, Plugins: p.startPlugin,
+		Sizes: h.sizes(),
 	}
 	h.run.note(history.Fault{Phase: history.Started, Targets: []string{h.name}, Wall: time.Now().UnixNano()})
 	go func() {

@@ -29,9 +29,9 @@ type Queues interface {
 
 // A page is the events that a move task reads before it commits. With a rate, it has those of pageTime.
 const (
-	pageEvents = 256
-	pageBytes  = 1 << 20 // the last event may exceed it
-	pageTime   = 100 * time.Millisecond
+	defaultPageEvents = 256
+	pageBytes         = 1 << 20 // the last event may exceed it
+	pageTime          = 100 * time.Millisecond
 )
 
 // mover runs one move task. A page takes one command for each destination, and one for the cursor. A moved event is no longer
@@ -52,10 +52,10 @@ type mover struct {
 func (s *Service) move(ctx context.Context, j *fsm.Job, cfg emit.Config) error {
 	m := mover{
 		Deps: s.deps, task: j, cfg: cfg, progress: newProgress(s.deps, j, cfg.Epoch, nil),
-		pace: rate.NewLimiter(rate.Inf, pageEvents), blocked: map[uint64]bool{},
+		pace: rate.NewLimiter(rate.Inf, s.deps.PageEvents), blocked: map[uint64]bool{},
 	}
 	if every := time.Duration(j.Interval); every > 0 {
-		m.pace = rate.NewLimiter(rate.Every(every), min(max(1, int(pageTime/every)), pageEvents))
+		m.pace = rate.NewLimiter(rate.Every(every), min(max(1, int(pageTime/every)), m.PageEvents))
 	}
 	for _, key := range j.Blocked {
 		m.blocked[key] = true
@@ -101,7 +101,7 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 	next = m.progress.cmd.Next
 	var events int
 	var bytes uint64
-	pending := m.Machine.Batches(m.task.EmitterRef, next, pageEvents) // each is one event
+	pending := m.Machine.Batches(m.task.EmitterRef, next, m.PageEvents) // each is one event
 	for _, b := range pending {
 		if b.First > last {
 			return byQueue, max(next, last+1), nil
@@ -121,7 +121,7 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 			return byQueue, next, nil
 		}
 	}
-	if len(pending) < pageEvents {
+	if len(pending) < m.PageEvents {
 		next = max(next, last+1)
 	}
 	return byQueue, next, nil

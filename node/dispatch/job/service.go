@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -30,7 +31,7 @@ type Cluster interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 }
 
-// Deps are the parts a Service works with. All are required.
+// Deps are the parts a Service works with. All but PageEvents are required.
 type Deps struct {
 	NodeID  string
 	Machine *fsm.Machine
@@ -40,6 +41,9 @@ type Deps struct {
 	Filters *routing.Workers
 	Queues  Queues
 	Logger  *slog.Logger
+
+	// PageEvents replaces the number of events in a page of a move task. Only tests set it.
+	PageEvents int
 }
 
 // Service runs and previews jobs. It is safe for concurrent use.
@@ -51,6 +55,7 @@ type Service struct {
 
 // New returns a Service.
 func New(deps Deps) *Service {
+	deps.PageEvents = cmp.Or(deps.PageEvents, defaultPageEvents)
 	return &Service{deps: deps, history: logread.New(deps.Log, deps.Machine, cacheBytes)}
 }
 

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,18 @@ const (
 	carryEvents = 4096 // in one command
 )
 
+// CarrySizes lowers the limits of carrying. A zero field keeps its limit. Only tests set them, so that a few events cross
+// these boundaries.
+type CarrySizes struct {
+	List   int // at most carryList
+	Events int // at most carryEvents
+}
+
+// neededBelow returns the next ranges to carry in order to raise the floor to index.
+func (k *LogKeeper) neededBelow(index uint64) []fsm.Needed {
+	return k.Machine.NeededBelow(index, cmp.Or(k.CarrySizes.List, carryList))
+}
+
 // carryBytes limits the events in one command, before compression; one event may be larger. An entry that does not fit
 // leaves the rest of its segment empty, so in small segments large commands would make the log grow.
 func (k *LogKeeper) carryBytes() int { return int(min(max(k.SegmentBytes/16, 64<<10), 1<<20)) }
@@ -26,7 +39,7 @@ func (k *LogKeeper) carryBytes() int { return int(min(max(k.SegmentBytes/16, 64<
 // carry continues the current pass as far as the budget allows.
 func (k *LogKeeper) carry(ctx context.Context) error {
 	for k.budget > 0 && k.Cluster.IsLeader() {
-		list := k.Machine.NeededBelow(k.pass, carryList)
+		list := k.neededBelow(k.pass)
 		if len(list) == 0 {
 			if k.passEnd > 0 {
 				return k.endStep(ctx)
@@ -128,7 +141,9 @@ type piece struct {
 // add takes the next event of the run, and reports whether another may follow.
 func (p *piece) add(n logread.Numbered) bool {
 	size := int(n.Request.Envelope(n.I).Length)
-	if p.joiner.Len() > 0 && (p.joiner.Len() >= carryEvents || p.joiner.Bytes()+size > p.keeper.carryBytes()) {
+	full := p.joiner.Len() >= cmp.Or(p.keeper.CarrySizes.Events, carryEvents)
+	tooLarge := p.joiner.Len() > 0 && p.joiner.Bytes()+size > p.keeper.carryBytes()
+	if full || tooLarge {
 		if p.err = p.flush(); p.err != nil || p.keeper.budget <= 0 {
 			return false
 		}

@@ -166,7 +166,7 @@ func (k *LogKeeper) stepTo(due uint64) uint64 {
 func (k *LogKeeper) carryBelow(ctx context.Context, index uint64) (done bool, err error) {
 	k.budget = budgetMost
 	for {
-		list := k.Machine.NeededBelow(index, carryList)
+		list := k.neededBelow(index)
 		if len(list) == 0 {
 			return true, nil
 		}

@@ -56,7 +56,7 @@ type Log interface {
 	SizeFrom(index uint64) int64
 }
 
-// LogKeeper frees space in the log. All exported fields but Drop and Eraser are required.
+// LogKeeper frees space in the log. All exported fields but Drop, Eraser and CarrySizes are required.
 type LogKeeper struct {
 	Machine      *fsm.Machine
 	Reader       *logread.Reader
@@ -70,7 +70,8 @@ type LogKeeper struct {
 	// Drop discards dead letters, with an audit record. It is nil unless overflow is drop_oldest.
 	Drop func(ctx context.Context, cause string, letters []fsm.DeadLetter) error
 	// Eraser meets wal.max_age.
-	Eraser *Eraser
+	Eraser     *Eraser
+	CarrySizes CarrySizes
 
 	losers atomic.Pointer[[]fsm.Holding] // the last result of overQuota
 

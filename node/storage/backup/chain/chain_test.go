@@ -162,10 +162,11 @@ func TestLargeUploadIsCutIntoPartsThatAreEncryptedEachOnItsOwn(t *testing.T) {
 	identity, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	identities := encryption.Identities{identity}
+	const partBytes = 100 << 10 // more than one chunk of the encryption
 	large := make([]byte, 2*partBytes)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
 	piece, store := somePiece(large), objects{}
-	_, err = put(t.Context(), store, encryption.Recipients{identity.Recipient()}, piece.name(), piece.write)
+	_, err = put(t.Context(), store, encryption.Recipients{identity.Recipient()}, partBytes, piece.name(), piece.write)
 	require.NoError(t, err)
 	keys := store.keys()
 	require.Len(t, keys, 3)
@@ -194,7 +195,7 @@ func afterBackupFixture(t *testing.T, entry []byte, hash string, to ...age.Recip
 	require.NoError(t, err)
 	store, h := objects{}, r.Header
 	name := uploadName{cluster: h.ClusterID, kind: fullKind, base: h.Base, end: Moment{Index: h.Index, Time: someTime}}
-	_, err = put(t.Context(), store, to, name, func(w io.Writer) error {
+	_, err = put(t.Context(), store, to, defaultPartBytes, name, func(w io.Writer) error {
 		_, err := w.Write(data)
 		return err
 	})
@@ -205,7 +206,7 @@ func afterBackupFixture(t *testing.T, entry []byte, hash string, to ...age.Recip
 		},
 		entries: []archive.Entry{{Index: h.Index + 1, Term: h.Term, Command: true, Data: entry}},
 	}
-	_, err = put(t.Context(), store, to, piece.name(), piece.write)
+	_, err = put(t.Context(), store, to, defaultPartBytes, piece.name(), piece.write)
 	require.NoError(t, err)
 	return store, h
 }
@@ -257,7 +258,7 @@ func TestListHasTheClusterWithTheNewestUploadLast(t *testing.T) {
 		piece := somePiece([]byte("x"))
 		piece.header.ClusterID = id
 		piece.header.Created = someTime.Add(time.Duration(i) * time.Hour)
-		_, err := put(t.Context(), store, nil, piece.name(), piece.write)
+		_, err := put(t.Context(), store, nil, defaultPartBytes, piece.name(), piece.write)
 		require.NoError(t, err)
 	}
 	catalogs, err := List(t.Context(), store, "")

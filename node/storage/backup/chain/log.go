@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// logBytes ends an upload of the log, which then usually fits one part. So many new bytes of events also start one
-	// before its time.
-	logBytes = 12 << 20
+	// defaultLogBytes ends an upload of the log, which then usually fits one part. So many new bytes of events also start
+	// one before its time.
+	defaultLogBytes = 12 << 20
 	// entryOverhead is about what an entry costs beside its data, in memory and in an upload.
 	entryOverhead = 64
 )
@@ -38,7 +38,7 @@ func (u *Uploader) runLog(ctx context.Context) {
 			u.noteResult(ctx, logTask, nil)
 			continue
 		}
-		burst := err == nil && u.deps.Machine.AcceptedBytes() >= accepted+logBytes
+		burst := err == nil && u.deps.Machine.AcceptedBytes() >= accepted+uint64(u.cfg.Sizes.LogBytes)
 		if !burst {
 			wait := u.cfg.LogEvery - time.Since(began)
 			if wait > idleLook || !loop.Sleep(ctx, wait) {
@@ -104,7 +104,7 @@ func (p logPiece) write(w io.Writer) error {
 	})
 }
 
-// readLog reads the entries after a moment, up to the command at target, or up to the first command past logBytes.
+// readLog reads the entries after a moment, up to the command at target, or up to the first command past Sizes.LogBytes.
 func (u *Uploader) readLog(after Moment, target uint64) (p logPiece, err error) {
 	base := after.Index
 	if e, at, err := u.entry(base); err == nil && (!e.Command || at.After(after.Time)) { // every upload ends with a command
@@ -130,7 +130,7 @@ func (u *Uploader) readLog(after Moment, target uint64) (p logPiece, err error) 
 			p.header.Created = at
 		}
 		size += entryOverhead + len(e.Data)
-		if e.Command && size >= logBytes {
+		if e.Command && size >= u.cfg.Sizes.LogBytes {
 			break
 		}
 	}
@@ -152,7 +152,7 @@ func (u *Uploader) entry(index uint64) (e archive.Entry, at time.Time, err error
 }
 
 func (u *Uploader) put(ctx context.Context, name uploadName, write func(io.Writer) error) (int64, error) {
-	size, err := put(ctx, u.connected(), u.cfg.EncryptTo, name, write)
+	size, err := put(ctx, u.connected(), u.cfg.EncryptTo, u.cfg.Sizes.PartBytes, name, write)
 	if err == nil {
 		u.metrics.uploads.WithLabelValues(string(name.kind)).Inc()
 		u.metrics.bytes.WithLabelValues(string(name.kind)).Add(float64(size))

@@ -29,7 +29,7 @@ func (l *listing) List(context.Context, string, string) ([]bucket.Listed, string
 func (l *listing) add(k kind, base, index uint64, size int64) {
 	name := uploadName{cluster: someCluster, kind: k, base: base, end: Moment{index, someTime}, id: "0000000000000000"}
 	for number := 1; size > 0; number++ {
-		p := part{uploadName: name, number: number, bytes: min(size, partBytes), last: size <= partBytes}
+		p := part{uploadName: name, number: number, bytes: min(size, defaultPartBytes), last: size <= defaultPartBytes}
 		l.objects = append(l.objects, bucket.Listed{Key: p.key(), Bytes: p.bytes})
 		size -= p.bytes
 	}

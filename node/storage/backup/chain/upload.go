@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// partBytes is the most that one object holds before encryption.
-	partBytes = 16 << 20
+	// defaultPartBytes is the most that one object holds before encryption.
+	defaultPartBytes = 16 << 20
 
 	// A request may take requestTime, and the time for its bytes at slowestRate.
 	requestTime  = 15 * time.Second
@@ -41,11 +41,11 @@ func request(ctx context.Context, size int64, attempt func(context.Context) erro
 }
 
 // put stores what write writes as one upload, and returns its size. Without an error, all parts are in the bucket.
-func put(ctx context.Context, store bucket.Store, to encryption.Recipients, name uploadName, write func(io.Writer) error) (int64, error) {
+func put(ctx context.Context, store bucket.Store, to encryption.Recipients, partBytes int, name uploadName, write func(io.Writer) error) (int64, error) {
 	var id [8]byte
 	rand.Read(id[:])
 	name.id = hex.EncodeToString(id[:])
-	w := &partWriter{ctx: ctx, store: store, to: to, name: name}
+	w := &partWriter{ctx: ctx, store: store, to: to, partBytes: partBytes, name: name}
 	if err := write(w); err != nil {
 		return 0, err
 	}
@@ -55,10 +55,11 @@ func put(ctx context.Context, store bucket.Store, to encryption.Recipients, name
 
 // partWriter cuts a stream into parts, and encrypts each on its own.
 type partWriter struct {
-	ctx   context.Context
-	store bucket.Store
-	to    encryption.Recipients
-	name  uploadName
+	ctx       context.Context
+	store     bucket.Store
+	to        encryption.Recipients
+	partBytes int
+	name      uploadName
 
 	plain  []byte // of the next part
 	parts  int
@@ -67,12 +68,12 @@ type partWriter struct {
 
 func (w *partWriter) Write(b []byte) (total int, err error) {
 	for total < len(b) {
-		if len(w.plain) == partBytes {
+		if len(w.plain) == w.partBytes {
 			if err := w.flush(false); err != nil {
 				return total, err
 			}
 		}
-		n := min(len(b)-total, partBytes-len(w.plain))
+		n := min(len(b)-total, w.partBytes-len(w.plain))
 		w.plain = append(w.plain, b[total:total+n]...)
 		total += n
 	}

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -22,7 +23,7 @@ const (
 	idleLook  = time.Second
 )
 
-// Config holds the settings of an Uploader. All but EncryptTo are required.
+// Config holds the settings of an Uploader. All but EncryptTo and Sizes are required.
 type Config struct {
 	FullEvery, LogEvery time.Duration
 	Keep                int
@@ -31,6 +32,14 @@ type Config struct {
 	// HoldFor is the age up to which a node keeps an entry from deletion because the bucket lacks it.
 	HoldFor   time.Duration
 	EncryptTo encryption.Recipients
+	Sizes     Sizes
+}
+
+// Sizes says where an Uploader cuts its uploads. A zero field takes the default. Only tests set them, so that little data
+// crosses these boundaries. A reader of the bucket does not need to know them.
+type Sizes struct {
+	PartBytes int // see defaultPartBytes
+	LogBytes  int // see defaultLogBytes
 }
 
 // Cluster is the part of cluster.Cluster that an Uploader uses.
@@ -105,6 +114,9 @@ type Uploader struct {
 
 // New returns an Uploader, which holds the log from now on. The caller must call Run, which releases it.
 func New(cfg Config, deps Deps) *Uploader {
+	cfg.Sizes.PartBytes = cmp.Or(cfg.Sizes.PartBytes, defaultPartBytes)
+	cfg.Sizes.LogBytes = cmp.Or(cfg.Sizes.LogBytes, defaultLogBytes)
+
 	u := &Uploader{cfg: cfg, deps: deps, hold: deps.Cluster.HoldLog(), metrics: newMetrics()}
 	u.mu.abortFull = func(error) {}
 	return u
