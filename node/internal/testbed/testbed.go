@@ -61,6 +61,7 @@ type Bed struct {
 	mu struct {
 		sync.Mutex
 		index   uint64
+		term    uint64
 		stamp   int64
 		actions []string
 	}
@@ -86,6 +87,7 @@ func newBed(t testing.TB, log Log) *Bed {
 	m, err := fsm.Open(store, fsm.Config{})
 	require.NoError(t, err)
 	b := &Bed{T: t, Machine: m, Store: store, Log: log}
+	b.mu.term = 1
 	b.mu.stamp = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixNano()
 	b.Commit(command.ClusterInit{ClusterID: [16]byte{1}, Key: event.HashKey{1}, Name: "bed"})
 	return b
@@ -106,8 +108,8 @@ func (b *Bed) commitLocked(raw [][]byte) (uint64, [][]byte) {
 	b.mu.index++
 	b.mu.stamp += int64(time.Millisecond)
 	data := command.AppendEntry(nil, b.mu.stamp, raw)
-	require.NoError(b.T, b.Log.StoreLogs([]*raft.Log{{Index: b.mu.index, Term: 1, Type: raft.LogCommand, Data: data}}))
-	results, err := b.Machine.Apply(b.mu.index, 1, data)
+	require.NoError(b.T, b.Log.StoreLogs([]*raft.Log{{Index: b.mu.index, Term: b.mu.term, Type: raft.LogCommand, Data: data}}))
+	results, err := b.Machine.Apply(b.mu.index, b.mu.term, data)
 	require.NoError(b.T, err)
 	return b.mu.index, results
 }
@@ -117,7 +119,16 @@ func (b *Bed) Noop() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.index++
-	require.NoError(b.T, b.Log.StoreLogs([]*raft.Log{{Index: b.mu.index, Term: 1, Type: raft.LogNoop}}))
+	require.NoError(b.T, b.Log.StoreLogs([]*raft.Log{{Index: b.mu.index, Term: b.mu.term, Type: raft.LogNoop}}))
+}
+
+// NewTerm begins the next term with an entry without commands.
+func (b *Bed) NewTerm() {
+	b.mu.Lock()
+	b.mu.term++
+	b.mu.Unlock()
+
+	b.Noop()
 }
 
 // Advance moves the stamp of the next entry.

@@ -59,3 +59,12 @@ func TestRestoreNeverRemovesOtherData(t *testing.T) {
 	}
 	require.NoError(t, fillTwoFiles(diskWith(t, "/d/lock", "/d/lost+found/1", "/d/dlq/lost+found/1", "/dlq/lost+found/1")))
 }
+
+func TestCheckEmptyAgreesWithARestoreAndAcceptsAMissingDirectory(t *testing.T) {
+	check := func(disk vfs.FS) error { return CheckEmpty(datadir.Dir{FS: disk, Path: "/d"}, "/dlq") }
+
+	require.NoError(t, check(memfs.New()))
+	require.NoError(t, check(diskWith(t, "/d/"+markerName, "/d/wal/old")))
+	require.ErrorContains(t, check(diskWith(t, "/d/wal/1")), "is not empty")
+	require.ErrorContains(t, check(diskWith(t, "/dlq/VOLUME")), "is not empty")
+}

@@ -2,11 +2,13 @@ package backup
 
 import (
 	"bytes"
+	"io"
 	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/fsm"
 	"penstock/node/storage/backup/archive"
 )
 
@@ -43,5 +45,25 @@ func TestVerifyFindsInconsistenciesBehindValidChecksums(t *testing.T) {
 		_, err = Verify(out)
 		require.ErrorIs(t, err, archive.ErrDamaged)
 		require.ErrorContains(t, err, c.want)
+	}
+}
+
+func TestVerifyAcceptsALogThatBeginsExactlyAtTheFloorAndNoLater(t *testing.T) {
+	r, err := archive.NewReader(bytes.NewReader(fixture(t)))
+	require.NoError(t, err)
+	state, err := io.ReadAll(r)
+	require.NoError(t, err)
+	overview, err := fsm.InspectSnapshot(bytes.NewReader(state))
+	require.NoError(t, err)
+
+	for first, want := range map[uint64]error{overview.Floor: nil, overview.Floor + 1: archive.ErrDamaged} {
+		h, out := r.Header, new(bytes.Buffer)
+		h.Base = first - 1
+		require.NoError(t, archive.Write(out, h, bytes.NewReader(state), func(index uint64) (archive.Entry, error) {
+			return archive.Entry{Index: index, Term: h.Term}, nil
+		}))
+
+		_, err = Verify(out)
+		require.ErrorIs(t, err, want)
 	}
 }

@@ -3,6 +3,7 @@ package archive
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -154,4 +155,65 @@ func FuzzReader(f *testing.F) {
 			require.Equal(t, c, again)
 		}
 	})
+}
+
+func TestImpossibleRangeIsNeitherWrittenNorRead(t *testing.T) {
+	for name, h := range map[string]Header{
+		"base too low":       {Base: MinBase - 1, BaseTerm: 1, Index: 5, Term: 1},
+		"base after the end": {Base: 6, BaseTerm: 1, Index: 5, Term: 1},
+		"no term":            {Base: 5, BaseTerm: 0, Index: 5, Term: 1},
+		"term goes back":     {Base: 5, BaseTerm: 2, Index: 5, Term: 1},
+	} {
+		require.ErrorContains(t, Write(io.Discard, h, bytes.NewReader(nil), nil), "impossible range", name)
+
+		header, err := json.Marshal(h)
+		require.NoError(t, err)
+		forged := bytes.NewBuffer(binary.LittleEndian.AppendUint32([]byte(magic), version))
+		require.NoError(t, writeFrame(forged, kindHeader, nil, header))
+		require.NoError(t, writeFrame(forged, kindState, nil, nil))
+
+		_, err = NewReader(forged)
+		require.ErrorIs(t, err, ErrDamaged, name)
+	}
+}
+
+func TestEntryLargerThanOneReadComesBackWhole(t *testing.T) {
+	_, c := fixture(t)
+	c.entries[0].Data = bytes.Repeat([]byte("0123456"), 300_000)
+	encoded := c.encode(t)
+
+	r, err := NewReader(bytes.NewReader(encoded))
+	require.NoError(t, err)
+	require.NoError(t, r.Entries(func(e Entry) error {
+		require.True(t, bytes.Equal(c.entries[e.Index-c.header.Base-1].Data, e.Data))
+		return nil
+	}))
+	require.EqualValues(t, len(encoded), r.Size())
+}
+
+// failingWriter fails one write, and accepts those after it.
+type failingWriter struct{ writes, failing int }
+
+func (w *failingWriter) Write(b []byte) (int, error) {
+	if w.writes++; w.writes == w.failing {
+		return 0, os.ErrPermission
+	}
+	return len(b), nil
+}
+
+func TestWriteReportsEveryFailureOfItsInputAndOutput(t *testing.T) {
+	_, c := fixture(t)
+	entry := func(index uint64) (Entry, error) { return c.entries[index-c.header.Base-1], nil }
+
+	var all failingWriter
+	require.NoError(t, Write(&all, c.header, bytes.NewReader(c.state), entry))
+	for failing := 1; failing <= all.writes; failing++ {
+		err := Write(&failingWriter{failing: failing}, c.header, bytes.NewReader(c.state), entry)
+		require.ErrorIs(t, err, os.ErrPermission, "write %d", failing)
+	}
+
+	require.ErrorIs(t, Write(io.Discard, c.header, iotest.ErrReader(os.ErrPermission), entry), os.ErrPermission)
+
+	unreadable := func(uint64) (Entry, error) { return Entry{}, os.ErrPermission }
+	require.ErrorIs(t, Write(io.Discard, c.header, bytes.NewReader(c.state), unreadable), os.ErrPermission)
 }

@@ -98,3 +98,170 @@ func TestNewLeaderDoesNotTrustWhatItListedAsAFollower(t *testing.T) {
 	node.leads = true
 	require.ErrorContains(t, s.step(t.Context()), "that this cluster never had")
 }
+
+func TestFullBackupIsDueOncePerIntervalUntilAnIdleClusterHasOnlyItsPresentState(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.traffic(1)
+		h.Advance(58 * time.Minute)
+		h.step()
+		require.Len(t, h.catalog().fulls, 1, "the interval has not passed")
+
+		// The older backup may have payloads that are erased by now, so the backups go on until it is pruned.
+		for range 5 {
+			h.takeFull()
+			h.makeCheckDue()
+		}
+
+		fulls := h.catalog().fulls
+		require.Len(t, fulls, h.uploader.cfg.Keep)
+		for _, full := range fulls {
+			require.Equal(t, h.Applied(), full.end.Index)
+		}
+		require.Greater(t, h.Now().Sub(fulls[1].end.Time), 2*time.Hour, "no further backups follow")
+	})
+}
+
+func TestPruningKeepsTheLogThatGoesPastTheOldestFullBackup(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		var fulls []uint64
+		for range 4 {
+			h.traffic(1)
+			fulls = append(fulls, h.takeStraddledFull())
+		}
+
+		// Two backups are kept for two intervals, so the history begins with the last backup before that time.
+		catalog := h.catalog()
+		oldest := fulls[1]
+		require.Equal(t, oldest, catalog.fulls[0].end.Index)
+		require.Less(t, catalog.logs[0].base, oldest)
+		require.Greater(t, catalog.logs[0].end.Index, oldest, "the log before it is pruned")
+
+		h.requireRestoresFrom(oldest)
+	})
+}
+
+func TestPruningDoesNotCountAFullBackupThatCannotBeRestored(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		older, _ := h.withTwoFulls()
+		delete(h.store.objects, h.catalog().fulls[1].parts[0].key())
+
+		later := h.Now().AddDate(1, 0, 0)
+		for _, u := range h.catalog().expired(1, later, later) {
+			require.NoError(t, remove(t.Context(), h.store, u))
+		}
+
+		h.requireRestores(Request{BeforeIndex: older + 1}, older)
+		h.requireRestores(Request{}, h.Applied())
+	})
+}
+
+func TestPruningRemovesAnUnfinishedFullBackupOnlyAfterItsTimeout(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.traffic(1)
+		h.uploadLog()
+
+		// Another leader may still be writing this one.
+		name := uploadName{cluster: someCluster, kind: fullKind, base: 2, end: Moment{h.Applied(), h.Now()}, id: "0000000000000000"}
+		key := part{uploadName: name, number: 1, bytes: 1}.key()
+		h.store.objects[key] = []byte{0}
+
+		h.Advance(h.uploader.cfg.Timeout)
+		h.makeCheckDue()
+		h.step()
+		require.Contains(t, h.store.objects, key)
+
+		h.Advance(time.Second)
+		h.makeCheckDue()
+		h.step()
+		require.NotContains(t, h.store.objects, key)
+	})
+}
+
+func TestCheckReportsADamagedObjectAndTakesAFullBackup(t *testing.T) {
+	for name, damaged := range map[string]func(*Catalog) *upload{
+		"the only full backup": func(c *Catalog) *upload { return c.fulls[0] },
+		"the latest log":       func(c *Catalog) *upload { return c.logs[len(c.logs)-1] },
+	} {
+		inVirtualTime(t, func(t *testing.T, h *harness) {
+			h.step()
+			h.traffic(4)
+			h.uploadLog()
+			require.Zero(t, h.uploader.State().Gap)
+
+			delete(h.store.objects, damaged(h.catalog()).parts[0].key())
+			require.NoError(t, h.schedule.check(t.Context()))
+			require.Less(t, h.saved(), h.Applied())
+			require.NotZero(t, h.uploader.State().Gap)
+
+			h.step()
+			require.Equal(t, h.Applied(), h.saved(), name)
+			h.requireRestores(Request{}, h.Applied())
+
+			// The next check finds the same damage, which is no news.
+			h.Advance(h.uploader.cfg.FullEvery)
+			require.NoError(t, h.schedule.check(t.Context()))
+			require.Zero(t, h.uploader.State().Gap)
+		})
+	}
+}
+
+func TestScheduleRetriesAFullBackupThatHasFailed(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.store.failOn("PUT", ".last")
+		h.run()
+		h.wait(10 * time.Minute)
+		require.Zero(t, h.saved())
+		require.Contains(t, h.uploader.State().Failure.Error, errAway.Error())
+		require.Less(t, len(h.catalog().fulls), 20, "the pause between the attempts grows")
+
+		h.store.setFault(nil)
+		h.wait(longestRetryPause + 5*time.Second)
+		require.Equal(t, h.Applied(), h.saved())
+		require.Zero(t, h.uploader.State().Failure)
+	})
+}
+
+func TestFirstFullBackupUnderTrafficIsFollowedByItsLog(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		full := h.takeStraddledFull()
+
+		require.Equal(t, h.Applied(), h.saved())
+		spans := h.catalog().Spans()
+		require.Len(t, spans, 1)
+		require.Equal(t, []uint64{full, h.Applied()}, []uint64{spans[0].From.Index, spans[0].To.Index})
+	})
+}
+
+// Each leader takes a full backup from its own log, so a later backup may begin at an earlier entry.
+func TestPruningGoesByTheEndOfAFullBackupAndNotByItsBase(t *testing.T) {
+	store := &listing{}
+	store.add(fullKind, 8, 10, 1)
+	store.add(fullKind, 2, 20, 1)
+	catalogs, err := List(t.Context(), store, "")
+	require.NoError(t, err)
+
+	expired := catalogs[0].expired(1, someTime.Add(time.Hour), someTime)
+	require.Len(t, expired, 1)
+	require.EqualValues(t, 10, expired[0].end.Index)
+}
+
+func TestCheckThatCannotListTheBucketChangesNothing(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+
+		h.store.failOn("LIST", "")
+		h.makeCheckDue()
+		require.ErrorIs(t, h.schedule.step(t.Context()), errAway)
+		require.Equal(t, h.Applied(), h.saved())
+
+		// A follower that no leader has told anything finds the progress in the bucket.
+		h.store.setFault(nil)
+		h.follows = true
+		h.restartUploader()
+		h.step()
+		require.Equal(t, h.Applied(), h.saved())
+	})
+}

@@ -1,0 +1,305 @@
+package chain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
+	"penstock/wal"
+)
+
+func TestUploaderSavesTheLogOncePerIntervalOrAfterABurst(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.run()
+		h.wait(h.uploader.cfg.LogEvery) // the start may have counted as an upload
+		h.traffic(1)
+		h.wait(time.Second)
+		require.Equal(t, h.Applied(), h.saved(), "the last upload is long ago")
+
+		before := h.saved()
+		h.traffic(1)
+		h.wait(8 * time.Second)
+		require.Equal(t, before, h.saved())
+		h.wait(2 * time.Second)
+		require.Equal(t, h.Applied(), h.saved())
+
+		h.Send("orders", make([]string, smallSizes.LogBytes/10)...)
+		h.wait(time.Second)
+		require.Equal(t, h.Applied(), h.saved(), "a burst does not wait for the interval")
+		h.requireRestores(Request{}, h.Applied())
+	})
+}
+
+func TestUploaderReportsTheLossDuringAnOutageAndCatchesUpAfterIt(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.run()
+		before := h.saved()
+
+		h.store.failOn("PUT", "")
+		h.NewTerm() // the first unsaved entry has no time
+		h.traffic(1)
+		firstUnsaved := h.Now()
+		h.traffic(3)
+		h.wait(time.Minute)
+
+		state := h.uploader.State()
+		require.Equal(t, before, state.Saved.Index)
+		require.Equal(t, firstUnsaved, state.UnsavedSince)
+		require.Contains(t, state.Failure.Error, errAway.Error())
+		require.Greater(t, h.Now().Sub(state.Failure.Since), 45*time.Second, "the failure dates from its first occurrence")
+		require.Empty(t, state.GaveUp)
+
+		h.store.setFault(nil)
+		h.wait(time.Minute)
+		require.Equal(t, State{LogEvery: 10 * time.Second, Saved: Moment{h.Applied(), h.Now()}}, h.uploader.State())
+		h.requireRestoresFrom(before)
+
+		// The next outage is measured from its own first entry.
+		h.store.failOn("PUT", "")
+		h.traffic(1)
+		h.wait(time.Minute)
+		require.WithinDuration(t, h.Now(), h.uploader.State().UnsavedSince, time.Second)
+
+		h.Advance(h.uploader.cfg.HoldFor + time.Second)
+		h.wait(2 * time.Second)
+		require.Contains(t, h.uploader.State().GaveUp, "waited for over")
+	})
+}
+
+func TestUploaderOfAFollowerUploadsNothingAndGoesOnWhereTheLeaderStopped(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		first := h.Applied()
+		h.leaderProgress, _ = h.uploader.Progress()
+		objects := len(h.store.objects)
+
+		h.follows = true
+		h.restartUploader()
+		h.store.failOn("LIST", "") // so that only the leader's report can tell it
+		h.traffic(3)
+		h.run()
+		h.wait(time.Minute)
+		progress, known := h.uploader.Progress()
+		require.True(t, known)
+		require.Equal(t, first, progress.Saved.Index)
+		require.Len(t, h.store.objects, objects)
+
+		h.follows = false
+		h.store.setFault(nil)
+		h.wait(2 * time.Minute)
+		require.Equal(t, h.Applied(), h.saved())
+		require.Len(t, h.catalog().fulls, 1)
+		h.requireRestoresFrom(first)
+	})
+}
+
+func TestUploadsOfTheLogAreCutAtACommandAndRecordTheStateHash(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+
+		// These entries are no commands, and fill an upload by themselves.
+		for range smallSizes.LogBytes/entryOverhead + 1 {
+			h.Noop()
+		}
+		h.traffic(4)
+		h.uploadLog()
+
+		logs := h.catalog().logs
+		require.Greater(t, len(logs), 2)
+		for _, u := range logs {
+			require.True(t, h.entry(u.end.Index).Command)
+		}
+
+		// A restore compares its own state with that hash.
+		d := newDownload(t.Context(), h.store, nil, logs[len(logs)-1:])
+		defer d.close()
+		require.NoError(t, d.next(func(r *archive.Reader) error {
+			require.Equal(t, h.hashAt(h.Applied()), r.Header.StateHash)
+			return nil
+		}))
+	})
+}
+
+func TestUploaderStartsANewChainIfItCannotContinueTheOldOne(t *testing.T) {
+	for name, interrupt := range map[string]func(*harness){
+		"the node has deleted the next entries": func(h *harness) {
+			h.wait(time.Second) // for the log to prepare its next segment
+			_, err := h.wal.EndSegment(h.Applied())
+			require.NoError(h.t, err)
+			h.traffic(5)
+			h.hashAt(h.Applied()) // while the entries are still there
+			h.wal.SetFloor(h.Machine.Horizon() - 1)
+			h.wal.ReleaseBelow(h.Machine.Horizon() - 1)
+			synctest.Wait()
+		},
+		"the bucket ends with another entry than the node has there": func(h *harness) {
+			progress, _ := h.uploader.Progress()
+			progress.Logged.Time = progress.Logged.Time.Add(-time.Second)
+			h.uploader.follow(progress)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, h *harness) {
+				h.step()
+				before := h.saved()
+				h.traffic(5)
+				interrupt(h)
+
+				// The log of the new chain restores nothing until it has a full backup.
+				h.uploadLog()
+				h.traffic(1)
+				h.uploadLog()
+				require.Equal(t, before, h.saved())
+
+				h.step()
+				require.Equal(t, h.Applied(), h.saved())
+				h.requireRestores(Request{}, h.Applied())
+
+				spans := h.catalog().Spans()
+				require.Len(t, spans, 2)
+				require.Equal(t, before, spans[0].To.Index)
+				require.Contains(t, h.uploader.State().Gap.Error, fmt.Sprintf("the entries %d to", before+1))
+			})
+		})
+	}
+}
+
+func TestProgressCountsAsSavedOnlyWhatAListingSupports(t *testing.T) {
+	at := func(index uint64) Moment { return Moment{Index: index} }
+
+	// The log in the bucket is whole from entry 30 to entry 40, but the last full backup restores only up to entry 20.
+	for found, want := range map[uint64]Progress{
+		10: {Saved: at(10), Logged: at(40)}, // an object is gone
+		20: {Saved: at(20), Logged: at(40)},
+		29: {Saved: at(29), Logged: at(40)}, // a full backup before the new chain
+		30: {Saved: at(40), Logged: at(40)}, // one within it; the listing has missed the latest uploads
+		40: {Saved: at(40), Logged: at(40)},
+		50: {Saved: at(50), Logged: at(50)}, // another leader has gone further
+	} {
+		u := &Uploader{}
+		u.follow(Progress{Saved: at(20), Logged: at(20)})
+		u.startChain(at(30))
+		u.noteLog(uploadName{base: 30, end: at(40)}, 1)
+
+		u.noteListing(at(found), at(20))
+		got, _ := u.Progress()
+		require.Equal(t, want, got, "the listing reaches entry %d", found)
+	}
+}
+
+func TestProgressStaysBehindAMissingObjectInLaterListings(t *testing.T) {
+	u := &Uploader{}
+	u.follow(Progress{Saved: Moment{Index: 10}, Logged: Moment{Index: 10}})
+	u.noteLog(uploadName{base: 10, end: Moment{Index: 40}}, 1)
+
+	u.noteListing(Moment{Index: 20}, Moment{Index: 40})
+	u.noteListing(Moment{Index: 20}, Moment{Index: 20})
+
+	got, _ := u.Progress()
+	require.EqualValues(t, 20, got.Saved.Index)
+}
+
+func TestProgressIgnoresAnUploadThatDoesNotContinueIt(t *testing.T) {
+	reported := Progress{Saved: Moment{Index: 20}, Logged: Moment{Index: 20}}
+
+	for _, name := range []uploadName{{base: 21, end: Moment{Index: 30}}, {base: 10, end: Moment{Index: 19}}} {
+		u := &Uploader{}
+		u.follow(reported)
+		u.noteLog(name, 1)
+
+		got, _ := u.Progress()
+		require.Equal(t, reported, got)
+	}
+}
+
+// sizedLog is a log whose entries all have the same size.
+type sizedLog struct {
+	stats      wal.Stats
+	entryBytes int64
+}
+
+func (l sizedLog) Stats() wal.Stats            { return l.stats }
+func (l sizedLog) SizeFrom(index uint64) int64 { return (1000 - int64(index)) * l.entryBytes }
+
+func TestUploaderGivesUpItsHoldOnlyIfTheLogNeedsThatSpace(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.traffic(4)
+		horizon := h.Machine.Horizon()
+
+		// Each entry is 1/64 of the log.
+		for name, c := range map[string]struct {
+			stats       wal.Stats
+			heldEntries uint64
+			givesUp     bool
+		}{
+			"a quarter is used, and the hold is large": {wal.Stats{MaxBytes: 6400, RetainedBytes: 1600, FreeBytes: -1}, 2, true},
+			"less is used":                       {wal.Stats{MaxBytes: 6400, RetainedBytes: 1599, FreeBytes: -1}, 2, false},
+			"the hold is small":                  {wal.Stats{MaxBytes: 6400, RetainedBytes: 1600, FreeBytes: -1}, 1, false},
+			"the disk is smaller than the log":   {wal.Stats{MaxBytes: 1 << 30, RetainedBytes: 1600, FreeBytes: 5000, LowWaterBytes: 200}, 2, true},
+			"the disk is low":                    {wal.Stats{MaxBytes: 6400, FreeBytes: -1, LowWater: true}, 1, true},
+			"the state needs the entries anyway": {wal.Stats{MaxBytes: 6400, FreeBytes: -1, LowWater: true}, 0, false},
+		} {
+			h.uploader.deps.Log = sizedLog{stats: c.stats, entryBytes: 100}
+			reason := h.uploader.reasonToGiveUp(horizon-c.heldEntries, 0)
+			require.Equal(t, c.givesUp, reason != "", name)
+		}
+	})
+}
+
+func TestUploaderNeverSkipsAnEntryThatItCannotRead(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		before := h.saved()
+		h.traffic(2)
+
+		h.damaged = before + 1
+		require.ErrorIs(t, h.uploader.uploadLog(t.Context()), damagedEntry(h.damaged))
+		require.Equal(t, []uint64{h.damaged}, h.repairs)
+		require.Equal(t, before, h.saved())
+
+		h.damaged = 0
+		h.uploadLog()
+		h.requireRestoresFrom(before)
+	})
+}
+
+func TestUploaderAbortsAFullBackupWhenItGivesUpItsHold(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		var aborted error
+		h.uploader.deps.Take = func(ctx context.Context, _ backup.Trigger, _ backup.Destination) error {
+			<-ctx.Done()
+			aborted = cmp.Or(aborted, context.Cause(ctx))
+			return aborted
+		}
+		h.store.failOn("PUT", "")
+		h.run()
+		h.traffic(1)
+		h.wait(2 * time.Second)
+		require.NoError(t, aborted)
+
+		h.Advance(h.uploader.cfg.HoldFor + time.Second)
+		h.wait(2 * time.Second)
+		require.ErrorContains(t, aborted, "too far behind")
+	})
+}
+
+func TestUploaderWithoutSizesPutsASmallLogIntoOneObject(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		cfg := h.uploader.cfg
+		cfg.Sizes = Sizes{}
+		h.uploader = New(cfg, h.uploader.deps)
+		h.schedule = &schedule{Uploader: h.uploader}
+
+		h.step()
+		h.traffic(5)
+		h.uploadLog()
+		require.Len(t, h.store.objects, 2, "the full backup and the log")
+	})
+}

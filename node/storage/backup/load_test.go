@@ -1,0 +1,180 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+	"penstock/node/storage/backup/archive"
+)
+
+func TestRestorePausesSourcesAndCleansNothingUp(t *testing.T) {
+	b := testbed.New(t)
+	for _, name := range []string{"removed", "in"} {
+		b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{{Name: name, Plugin: spec.Plugin{Name: "p"}}}})
+	}
+	entry, paused := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{})
+	index, term := b.Machine.Applied()
+	_, err := b.Machine.Apply(index+1, term, entry)
+	require.NoError(t, err)
+	require.Contains(t, paused, "c/in")
+	require.Len(t, b.Machine.Sources(), 1)
+	require.True(t, b.Machine.Sources()[0].Paused)
+}
+
+// withOrders returns a node with one channel, whose emitters have these names.
+func withOrders(t *testing.T, emitters ...string) *testbed.Bed {
+	b := testbed.New(t)
+	c := spec.Channel{Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone}
+	for _, name := range emitters {
+		c.Emitters = append(c.Emitters, spec.Emitter{Name: name, Kind: spec.KindStdout})
+	}
+	b.Put(c)
+	return b
+}
+
+func TestRestoreTakesEmittersFromTheirOwnersAndPausesThoseThatRan(t *testing.T) {
+	for _, noPause := range []bool{false, true} {
+		b := withOrders(t, "running", "paused")
+		b.Own(b.Emitter("orders", "running"), "old")
+		paused := b.Own(b.Emitter("orders", "paused"), "old")
+		b.Commit(command.EmitterPause{EmitterRef: paused.EmitterRef, Paused: true})
+
+		entry, listed := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{NoPause: noPause, Actor: "ops"})
+		_, err := b.Machine.Apply(b.Applied()+1, 1, entry)
+		require.NoError(t, err)
+
+		// The operator resumes the listed emitters, so one that was paused on purpose must not be among them.
+		if noPause {
+			require.Empty(t, listed)
+		} else {
+			require.Equal(t, []string{"orders/running"}, listed)
+		}
+		require.Equal(t, !noPause, b.Emitter("orders", "running").Paused)
+		require.True(t, b.Emitter("orders", "paused").Paused)
+		for _, e := range b.Machine.Emitters() {
+			require.Empty(t, e.Owner)
+		}
+
+		record := b.Machine.Audit(fsm.AuditQuery{Action: "cluster.restore"})[0]
+		require.Equal(t, "ops", record.Actor)
+		require.Equal(t, fsm.AuditSuccess, record.Result)
+	}
+}
+
+// backupOf returns a backup of the node, and the entries in it.
+func backupOf(t *testing.T, b *testbed.Bed) (*archive.Reader, []*raft.Log) {
+	h := archive.Header{Base: archive.MinBase, BaseTerm: 1}
+	h.Index, h.Term = b.Machine.Applied()
+	_, h.StateHash, _ = b.Machine.StateHash()
+
+	snapshot, err := b.Machine.Snapshot()
+	require.NoError(t, err)
+	var state, out bytes.Buffer
+	_, err = snapshot.WriteTo(&state)
+	require.NoError(t, errors.Join(err, snapshot.Close()))
+
+	var entries []*raft.Log
+	require.NoError(t, archive.Write(&out, h, &state, func(index uint64) (archive.Entry, error) {
+		e := new(raft.Log)
+		entries = append(entries, e)
+		err := b.Log.GetLog(index, e)
+		return EntryOf(*e), err
+	}))
+
+	r, err := archive.NewReader(&out)
+	require.NoError(t, err)
+	return r, entries
+}
+
+// loadedLog records what Load writes.
+type loadedLog struct {
+	base, baseTerm uint64
+	entries        []*raft.Log
+	batches        []int // their lengths
+	failure        error // of each write
+}
+
+func (l *loadedLog) Reset(index, term uint64) error {
+	l.base = index
+	l.baseTerm = term
+	return nil
+}
+
+func (l *loadedLog) StoreLogs(batch []*raft.Log) error {
+	l.entries = append(l.entries, batch...)
+	l.batches = append(l.batches, len(batch))
+	return l.failure
+}
+
+func TestLoadWritesEachEntryOnceInBatchesOfLimitedSize(t *testing.T) {
+	for name, c := range map[string]struct {
+		entries, eventBytes int
+		want                []int
+	}{
+		"a short log":    {3, 1, []int{3}},
+		"exactly full":   {loadEntries, 1, []int{loadEntries}},
+		"one entry more": {loadEntries + 1, 1, []int{loadEntries, 1}},
+		"large entries":  {8, loadBytes / 4, []int{5, 3}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := testbed.Event("")
+			e.DataKind = event.DataBinary
+			e.Data = make([]byte, c.eventBytes)
+			_, _ = rand.NewChaCha8([32]byte{}).Read(e.Data) // so that it does not compress
+
+			b := withOrders(t, "out")
+			b.NewTerm()
+			request := b.RequestOf("orders", e)
+			for range c.entries - 1 {
+				b.Commit(request)
+			}
+			r, entries := backupOf(t, b)
+
+			machine, log := testbed.New(t).Machine, &loadedLog{}
+			summary, err := Load(r, machine, log)
+			require.NoError(t, err)
+
+			require.Equal(t, c.want, log.batches)
+			require.Equal(t, []uint64{archive.MinBase, 1}, []uint64{log.base, log.baseTerm})
+			require.True(t, slices.EqualFunc(entries, log.entries, func(x, y *raft.Log) bool {
+				return x.Index == y.Index && x.Term == y.Term && x.Type == y.Type && bytes.Equal(x.Data, y.Data)
+			}))
+			_, hash, _ := machine.StateHash()
+			require.Equal(t, summary.StateHash, hash)
+		})
+	}
+}
+
+func TestLoadFailsIfTheLogCannotBeWritten(t *testing.T) {
+	b := withOrders(t, "out")
+	b.Send("orders", "a")
+	r, _ := backupOf(t, b)
+
+	_, err := Load(r, testbed.New(t).Machine, &loadedLog{failure: os.ErrPermission})
+	require.ErrorIs(t, err, os.ErrPermission)
+}
+
+func TestLoadAndVerifyRejectAPieceOfTheLog(t *testing.T) {
+	piece, err := os.ReadFile("chain/testdata/format/log.last")
+	require.NoError(t, err)
+
+	_, err = Verify(bytes.NewReader(piece))
+	require.ErrorIs(t, err, errLogOnly)
+
+	r, err := archive.NewReader(bytes.NewReader(piece))
+	require.NoError(t, err)
+	_, err = Load(r, testbed.New(t).Machine, &loadedLog{})
+	require.ErrorIs(t, err, errLogOnly)
+}
