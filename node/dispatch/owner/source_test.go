@@ -342,3 +342,25 @@ func TestADecoderKeepsFewLogEntriesAlive(t *testing.T) {
 	}))
 	require.Equal(t, maxQueuedRequests, most)
 }
+
+func TestTheNextOwnerKnowsWhichReceivesAreExcused(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(orders(cutting(1)))
+	e := owned(b)
+	b.Send("orders", "a")
+
+	lease := command.Outcome{
+		First:    1,
+		Last:     1,
+		Kind:     delivery.Failed,
+		Class:    delivery.ClassLease,
+		Attempts: 3,
+		At:       1,
+		Wait:     command.Wait{Excused: 2},
+	}
+	require.Equal(t, command.OK, b.Report(e, lease))
+
+	// A new source knows only the replicated state, as the next owner does.
+	batches := walk(t, sourceOf(b, 1<<20), 0)
+	require.EqualValues(t, 2, batches[0].Prior.Excused)
+}

@@ -2,7 +2,9 @@ package queue
 
 import (
 	"context"
+	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -49,6 +51,9 @@ func TestABatchThatNeedsTwoRequestsIsCopiedWholeAndNamesItsFirstCopy(t *testing.
 	result := sink.Deliver(t.Context(), &emit.Batch{Deliveries: []emit.Delivery{{Seq: 1, Event: large}, {Seq: 2, Event: large}}})
 	require.Equal(t, emit.Result{OK: true, Reason: "as a copy in the queue, at " + event.Position{Index: 1}.String()}, result)
 	require.Len(t, identities, 2)
+
+	next := sink.Deliver(t.Context(), &emit.Batch{Deliveries: []emit.Delivery{{Seq: 3}}})
+	require.Contains(t, next.Reason, event.Position{Index: 3}.String(), "the first batch took two requests")
 }
 
 func TestAReplayDoesNotReportAnEventAsDeliveredThatNoWorkerCouldReceive(t *testing.T) {
@@ -58,4 +63,167 @@ func TestAReplayDoesNotReportAnEventAsDeliveredThatNoWorkerCouldReceive(t *testi
 	require.False(t, result.OK)
 	require.Equal(t, delivery.ClassPermanent, result.Class)
 	require.Empty(t, identities)
+}
+
+// copier is a Service that records its requests. Its queues are "jobs", "dead" and "other", and none of them has the name
+// of its channel or its emitter.
+type copier struct {
+	*Service
+	bed      *testbed.Bed
+	requests []copyRequest
+	failure  error // of each request
+}
+
+type copyRequest struct {
+	carrier command.Command
+	channel string
+	copies  []event.Event
+}
+
+func newCopier(t *testing.T) *copier {
+	c := &copier{bed: testbed.New(t)}
+	for _, name := range []string{"jobs", "dead", "other"} {
+		c.put(spec.NewQueue("for-"+name, name))
+	}
+
+	c.Service = New(Deps{
+		Machine: c.bed.Machine,
+		Append: func(_ context.Context, carrier command.Command, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
+			c.requests = append(c.requests, copyRequest{carrier, ch.Name, copies})
+			return event.Position{}, c.failure
+		},
+	})
+	return c
+}
+
+func (c *copier) put(e spec.Emitter) {
+	c.bed.Put(spec.Channel{Name: "of-" + e.Queue.Name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{e}})
+}
+
+// received returns the first copy of the latest request, as its queue would read it later.
+func (c *copier) received() emit.Delivery {
+	n := uint64(len(c.requests))
+	return emit.Delivery{
+		Seq:      n,
+		Event:    c.requests[n-1].copies[0],
+		Position: event.Position{Index: 100 + n},
+		Accepted: time.Now().UnixNano(),
+	}
+}
+
+func (c *copier) redrive(d emit.Delivery) error {
+	return c.Redrive(context.Background(), &spec.Queue{Name: "jobs", Redrive: "dead"}, &emit.Batch{ID: "batch", Deliveries: []emit.Delivery{d}})
+}
+
+func (c *copier) move(task byte, queue string, deliveries ...emit.Delivery) error {
+	return c.Move(context.Background(), &fsm.Job{JobStart: command.JobStart{ID: [16]byte{task}}}, queue, deliveries)
+}
+
+func extensionOf(d emit.Delivery, name string) string {
+	value, _ := d.Event.Extension(name)
+	return value
+}
+
+func TestAMessageKeepsItsIDAndItsSourceUntilAMoveReturnsIt(t *testing.T) {
+	c := newCopier(t)
+	const sentMillis = 1_700_000_000_123
+	original := emit.Delivery{
+		Seq:      7,
+		Event:    testbed.Event(""),
+		Position: event.Position{Index: 50},
+		Accepted: time.UnixMilli(sentMillis).UnixNano(),
+	}
+	original.Event.SetOwn(event.ExtensionReplay, "true")
+
+	require.NoError(t, c.redrive(original))
+	redriven := c.received()
+	require.NoError(t, c.move(1, "other", redriven))
+	elsewhere := c.received()
+	require.NoError(t, c.move(2, "jobs", elsewhere))
+	returned := c.received()
+
+	for i, want := range []struct {
+		copy                       emit.Delivery
+		queue, from, delay, replay string
+	}{
+		{redriven, "dead", "jobs", "0", ""},
+		{elsewhere, "other", "jobs", "", ""}, // it has yet to wait for the delay of that queue
+		{returned, "jobs", "", "0", "true"},  // that channel has the original too
+	} {
+		require.Equal(t, "of-"+want.queue, c.requests[i].channel)
+		require.Equal(t, "for-"+want.queue, want.copy.Event.Addressee())
+		require.Equal(t, want.from, extensionOf(want.copy, event.ExtensionFrom), want.queue)
+		require.Equal(t, want.delay, extensionOf(want.copy, event.ExtensionDelay), want.queue)
+		require.Equal(t, want.replay, extensionOf(want.copy, event.ExtensionReplay), want.queue)
+		require.False(t, want.copy.Event.ServerID, "a retry must be a duplicate")
+
+		id, sent := c.Origin(&want.copy.Event, want.copy.Position, want.copy.Accepted)
+		require.Equal(t, c.bed.Machine.MessageID(original.Position), id)
+		require.EqualValues(t, sentMillis, sent.UnixMilli())
+	}
+}
+
+func TestAMoveCopiesAPageInOneCommandWithAnIdentityForEachTaskAndMessage(t *testing.T) {
+	c := newCopier(t)
+
+	// The events are so large that a replay would cut them into two requests.
+	large := event.Event{Data: make([]byte, copyBytes)}
+	page := []emit.Delivery{{Seq: 3, Event: large}, {Seq: 5, Event: large}}
+	for _, task := range []byte{1, 1, 2} {
+		require.NoError(t, c.move(task, "jobs", page...))
+	}
+	require.Len(t, c.requests, 3)
+	require.Equal(t, command.JobMove{ID: [16]byte{1}, Seqs: []uint64{3, 5}}, c.requests[0].carrier)
+
+	for _, name := range []string{event.ExtensionCopy, event.ExtensionDedup} {
+		identities := map[string]bool{}
+		for _, request := range c.requests {
+			for _, e := range request.copies {
+				identities[extensionOf(emit.Delivery{Event: e}, name)] = true
+			}
+		}
+		require.Len(t, identities, 4, "only the retry repeats an identity")
+	}
+}
+
+func TestAMoveOrARedriveFailsUnlessItsCopyIsCommitted(t *testing.T) {
+	c := newCopier(t)
+	d := emit.Delivery{Seq: 1, Event: testbed.Event("a")}
+
+	c.failure = errors.New("no leader")
+	require.ErrorIs(t, c.move(1, "dead", d), c.failure)
+	require.ErrorIs(t, c.redrive(d), c.failure)
+
+	c.requests = nil
+	c.bed.Send("of-dead", "keeps the draining queue alive")
+	draining := spec.NewQueue("for-dead", "dead")
+	draining.Draining = true
+	c.put(draining)
+	require.ErrorIs(t, c.move(1, "dead", d), emit.ErrNoQueue)
+	require.ErrorIs(t, c.move(1, "gone", d), emit.ErrNoQueue)
+	require.ErrorIs(t, c.redrive(d), emit.ErrNoQueue)
+	require.Empty(t, c.requests)
+}
+
+func TestARedriveNeedsThePermissionOfItsTarget(t *testing.T) {
+	c := newCopier(t)
+	dead := spec.NewQueue("for-dead", "dead")
+	dead.Queue.SQS = &spec.QueueSQS{Attributes: map[string]string{"RedriveAllowPolicy": `{"redrivePermission":"denyAll"}`}}
+	c.put(dead)
+
+	require.ErrorIs(t, c.redrive(emit.Delivery{Seq: 1, Event: testbed.Event("a")}), emit.ErrRedriveDenied)
+	require.Empty(t, c.requests)
+}
+
+func TestARedriveUsesTheMessageIDForDeduplicationOnlyIfOneQueueHasTheEvent(t *testing.T) {
+	c := newCopier(t)
+	at := event.Position{Index: 50}
+
+	for addressee, want := range map[string]string{"for-jobs": c.bed.Machine.MessageID(at), "": "batch"} {
+		d := emit.Delivery{Seq: 1, Event: testbed.Event("a"), Position: at}
+		d.Event.SetOwn(event.ExtensionQueue, addressee)
+
+		require.NoError(t, c.redrive(d))
+		require.Equal(t, want, extensionOf(c.received(), event.ExtensionDedup))
+	}
 }

@@ -172,3 +172,22 @@ func TestDeferredVerdictsAreHurriedForAnotherEmitterOfTheChannel(t *testing.T) {
 		require.Nil(t, deferral.Of(ctx))
 	})
 }
+
+func TestAVerdictAsksTheTransformThatReplacedAnother(t *testing.T) {
+	r, b := routerWith(t, "")
+
+	// Each transform gets one event. The first and the last one fail, because the event lacks their field.
+	for _, transform := range []string{`{"a": data.absent}`, `{"a": data.id}`, `{"b": data.absent}`} {
+		b.Put(spec.Channel{
+			Name:      "c",
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters:  []spec.Emitter{{Name: "e0", Kind: spec.KindStdout, Transform: transform}},
+		})
+		b.Send("c", "")
+		runRound(t, r)
+	}
+
+	_, failed := b.Machine.Excluded(b.Emitter("c", "e0").EmitterRef, fsm.Batch{First: 1, Last: 3})
+	require.Equal(t, []uint64{1, 3}, failed)
+}
