@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 func TestPeriodsStayFewAndShortForTheirAge(t *testing.T) {
@@ -25,4 +28,68 @@ func TestPeriodsStayFewAndShortForTheirAge(t *testing.T) {
 		require.LessOrEqual(t, p.to-p.from, max(second, (s.stamp-p.to)/periodParts))
 	}
 	require.Equal(t, s.entry.index, s.changes[len(s.changes)-1].last)
+}
+
+func TestAChangeIsNeverDatedLaterThanItHappenedOrPlacedBeforeItsEntry(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c"))
+	require.Zero(t, r.m.ChangedUpTo(r.stamp-1))
+
+	// Some changes share a second, and the pauses make the older periods merge.
+	stamps := map[uint64]int64{}
+	for _, pause := range []int64{second, 1, second - 2, 1, second, 10 * second, 1000 * second, second, 100_000 * second, second} {
+		r.stamp += pause
+		stamps[r.send("c", "").Index] = r.stamp
+
+		for _, m := range []*Machine{r.m, r.reopen()} {
+			for index, stamp := range stamps {
+				require.GreaterOrEqual(t, m.ChangedUpTo(stamp), index)
+
+				since, ok := m.ChangedSince(index)
+				require.True(t, ok)
+				require.LessOrEqual(t, since, stamp)
+				require.LessOrEqual(t, stamp-since, max(second, (r.stamp-stamp)/periodParts))
+			}
+		}
+	}
+
+	require.Equal(t, r.index-1, r.m.ChangedUpTo(r.stamp-1), "the latest change is not due yet")
+	_, ok := r.m.ChangedSince(r.index + 1)
+	require.False(t, ok)
+}
+
+func TestAnErasureIsNoChangeUnlessItCopiesAPayloadThatNothingNeeds(t *testing.T) {
+	for name, c := range map[string]struct {
+		command func(r *harness, carry command.Carry) command.Command
+		changes bool
+	}{
+		"a tick":  {func(*harness, command.Carry) command.Command { return command.Tick{} }, false},
+		"a yield": {func(r *harness, _ command.Carry) command.Command { return command.Yield{Index: r.index} }, false},
+		"a carry without the delivered payload": {
+			func(r *harness, carry command.Carry) command.Command { return r.erasing(carry, 0) }, false,
+		},
+		"a carry with it": {func(_ *harness, carry command.Carry) command.Command { return carry }, true},
+		"a rejected carry with it": {
+			func(_ *harness, carry command.Carry) command.Command {
+				carry.Old = 1
+				return carry
+			}, true,
+		},
+		"a carry for a deleted channel": {
+			func(r *harness, carry command.Carry) command.Command {
+				carry.ChannelIndex = r.index
+				return carry
+			}, true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, e, at := carryRig(t)
+			require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
+			require.Equal(t, r.index, r.m.ChangedUpTo(r.stamp), "an outcome ends the need for a payload")
+
+			r.apply(c.command(r, r.carryOf("c", 1, 2, 0, at)))
+			_, changed := r.m.ChangedSince(r.index)
+			require.Equal(t, c.changes, changed)
+		})
+	}
 }

@@ -53,3 +53,135 @@ func TestAMoveStepAddsItsCopiesAndResolvesItsOriginalsOnceOrDoesNeither(t *testi
 	ledger, _ := r.m.LedgerOf("c")
 	require.EqualValues(t, 3, ledger.Rows[0].Moved)
 }
+
+// startMove starts a task that returns the events of a queue to their sources, or moves them to a destination.
+func (r *harness) startMove(from EmitterInfo, destination string) (command.JobStart, command.Status) {
+	start := command.JobStart{
+		ID:          [16]byte{1, byte(r.index)},
+		EmitterRef:  from.EmitterRef,
+		Target:      from.EmitterIndex,
+		Move:        true,
+		Destination: destination,
+	}
+	r.apply(command.AuditIntent{ID: start.ID, Actor: "ops", Action: "emitter.move"})
+	return start, r.jobStatus(start)
+}
+
+// moveStep moves events to the channel "d".
+func (r *harness) moveStep(task command.JobStart, seqs ...uint64) command.Status {
+	to, _ := r.m.Channel("d")
+	body := requestOf(r.t, to.Index, to.Version, nil, make([]string, max(len(seqs), 1))...).Body
+
+	result, err := command.DecodeRequestResult(r.apply(command.JobMove{ID: task.ID, EmitterRef: task.EmitterRef, Seqs: seqs, Body: body})[0])
+	require.NoError(r.t, err)
+	return result.Status
+}
+
+func TestAMoveTaskHoldsNoEventThatIsLeasedOrThatARedriveIsTakingAway(t *testing.T) {
+	for name, c := range map[string]struct {
+		redrive           string
+		attempts, excused uint32
+		leaseLeft         int64 // at the start of the task
+		held              bool
+	}{
+		"the lease has just ended":        {"R", 2, 0, -1, true},
+		"the lease ends at the start":     {"R", 2, 0, 0, false},
+		"the attempts are spent":          {"R", 3, 0, -1, false},
+		"one of them is excused":          {"R", 3, 1, -1, true},
+		"they are spent without a target": {"", 3, 0, -1, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			queue := spec.NewQueue("e", "Q")
+			queue.Queue.Redrive = c.redrive
+			queue.Retry.MaxAttempts = 3
+			r, from := withQueue(t, queue)
+
+			require.Equal(t, command.OK, r.report(from, command.Outcome{
+				First:    1,
+				Last:     1,
+				Kind:     delivery.Failed,
+				Class:    delivery.ClassLease,
+				Attempts: c.attempts,
+				At:       r.stamp,
+				Wait:     command.Wait{RetryAfter: second, Excused: c.excused},
+			}))
+			r.stamp += second - c.leaseLeft
+			_, status := r.startMove(from, "")
+			require.Equal(t, command.OK, status)
+
+			// The result never changes while the task runs.
+			r.stamp += 3600 * second
+			r.apply(command.Tick{})
+			require.Equal(t, c.held, r.m.HeldForMove(from.EmitterRef, 1))
+		})
+	}
+}
+
+func TestAMoveStepIsRejectedUnlessItsTaskRunsAndItsEventsAscendFromTheCursor(t *testing.T) {
+	r, from := withQueue(t, spec.NewQueue("e", "Q"))
+	r.put(channelOf("d", spec.NewQueue("e", "R")))
+	task, _ := r.startMove(from, "R")
+	from = r.emitter("c", 0)
+	require.Equal(t, command.OK, r.jobStatus(command.JobProgress{ID: task.ID, Epoch: from.Epoch, Node: "n1", From: 1, Next: 2}))
+
+	for _, seqs := range [][]uint64{{}, {1}, {3, 3}, {4, 3}} {
+		require.NotEqual(t, command.OK, r.moveStep(task, seqs...), seqs)
+	}
+
+	unknown, ofOtherQueue := task, task
+	unknown.ID[0]++
+	ofOtherQueue.EmitterRef = r.emitter("d", 0).EmitterRef
+	require.Equal(t, command.AlreadyClosed, r.moveStep(unknown, 2))
+	require.Equal(t, command.AlreadyClosed, r.moveStep(ofOtherQueue, 2))
+
+	// A paused task moves nothing, but still keeps its events from the workers.
+	r.apply(command.JobControl{ID: task.ID, State: command.JobPaused})
+	require.Equal(t, command.AlreadyClosed, r.moveStep(task, 2))
+	require.True(t, r.m.HeldForMove(from.EmitterRef, 2))
+	require.Zero(t, r.emitter("d", 0).Pending)
+
+	r.stamp += second
+	r.apply(command.JobControl{ID: task.ID, State: command.JobRunning})
+	r.stamp += second
+	require.Equal(t, command.OK, r.moveStep(task, 2, 3, 5))
+	j, _ := r.m.Job(task.ID)
+	require.EqualValues(t, 3, j.Delivered)
+	require.Equal(t, r.stamp, j.Progressed)
+
+	// The end begins a new epoch too, so that the queue offers the rest again.
+	r.apply(command.JobControl{ID: task.ID, State: command.JobCancelled})
+	require.Greater(t, r.emitter("c", 0).Epoch, from.Epoch)
+}
+
+func TestAMoveTaskReleasesTheLogOfTheEventsThatItHasMoved(t *testing.T) {
+	r, from := withQueue(t, spec.NewQueue("e", "Q"))
+	r.put(channelOf("d", spec.NewQueue("e", "R")))
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 5, 0, positions(r.m.Floor(), 0, 5))))
+	task, _ := r.startMove(from, "R")
+
+	require.Equal(t, command.OK, r.moveStep(task, 1, 2, 3, 4, 5))
+	require.Zero(t, r.m.CarriedTotal())
+	require.Equal(t, r.index, r.m.Floor(), "only the copies are needed")
+}
+
+func TestAMoveTaskNeedsAnotherQueueOfTheSameKindThatTakesEvents(t *testing.T) {
+	r, from := withQueue(t, spec.NewQueue("e", "Q"))
+	fifo := channelOf("fifo", spec.NewQueue("e", "R.fifo"))
+	fifo.Order = spec.OrderKey
+	require.Equal(t, command.OK, r.put(fifo).Status)
+
+	draining := spec.NewQueue("e", "S")
+	r.put(channelOf("draining", draining))
+	r.send("draining", "")
+	draining.Draining = true
+	require.Equal(t, command.OK, r.put(channelOf("draining", draining)).Status)
+
+	for _, destination := range []string{"Q", "R.fifo", "S", "missing"} {
+		_, status := r.startMove(from, destination)
+		require.Equal(t, command.Malformed, status, destination)
+	}
+
+	r.put(channelOf("files", fileEmitter("e", 1, 0, 0)))
+	_, status := r.startMove(r.emitter("files", 0), "Q")
+	require.Equal(t, command.Malformed, status, "the source is no queue")
+}

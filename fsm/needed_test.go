@@ -2,12 +2,14 @@ package fsm
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 func TestTheEstimateCountsEventsAboveTheFloorOnceAndWhereTheyAreNow(t *testing.T) {
@@ -61,4 +63,24 @@ func TestAnEmitterWithAFilterHoldsOnlyTheEventsThatItMayWant(t *testing.T) {
 	r.decide(1, 4, 3)
 	require.Zero(t, r.m.CarriedTotal())
 	require.Equal(t, all/4, needed())
+}
+
+func TestALongRangeOfNeededEventsIsListedInPiecesWithoutAGap(t *testing.T) {
+	for _, events := range []uint64{neededPiece, neededPiece + 1, 2*neededPiece + 1} {
+		// Single events and batches of three are joined into pieces. The open batch is cut into them.
+		for _, batchEvents := range []int{1, 3, 3 * neededPiece} {
+			r := newHarness(t)
+			r.put(channelOf("c", fileEmitter("e", batchEvents, 0, spec.Duration(time.Hour))))
+			r.send("c", make([]string, events)...)
+
+			next := uint64(1)
+			for _, piece := range r.m.NeededBelow(r.index+1, 10) {
+				require.Equal(t, next, piece.First)
+				require.Less(t, piece.Last-piece.First, uint64(neededPiece))
+				next = piece.Last + 1
+			}
+			require.Equal(t, events+1, next)
+			require.Len(t, r.m.NeededBelow(r.index+1, 1), 1)
+		}
+	}
 }

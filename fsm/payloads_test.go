@@ -1,0 +1,104 @@
+package fsm
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// erasing returns the carry with some payloads erased. erased has their offsets within the carry.
+func (r *harness) erasing(c command.Carry, erased ...int) command.Carry {
+	events, err := event.DecodeRequest(c.Body)
+	require.NoError(r.t, err)
+
+	var joiner event.Joiner
+	for i := range events.Len() {
+		if slices.Contains(erased, i) {
+			joiner.AddErased()
+		} else {
+			require.NoError(r.t, joiner.Add(events, i))
+		}
+	}
+	c.Body = joiner.Encode(c.ChannelIndex)
+	return c
+}
+
+func TestAPayloadIsNeededWhileAnyEmitterHasItPendingOrAsAnOpenDeadLetter(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("a", 1, 0, 0), fileEmitter("b", 1, 0, 0)))
+	a, b := r.own(r.emitter("c", 0)), r.own(r.emitter("c", 1))
+	at := positions(r.send("c", make([]string, 5)...).Index, 0, 5)
+
+	// A later emitter needs none of them.
+	r.put(channelOf("c", fileEmitter("a", 1, 0, 0), fileEmitter("b", 1, 0, 0), fileEmitter("later", 1, 0, 0)))
+
+	require.Equal(t, command.OK, r.report(a, command.Outcome{First: 1, Last: 4, Kind: delivery.Delivered}))
+	require.Equal(t, command.OK, r.report(b,
+		command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered},
+		command.Outcome{First: 2, Last: 3, Kind: delivery.Dead, Positions: at[1:3]},
+		command.Outcome{First: 5, Last: 5, Kind: delivery.Delivered},
+	))
+	intent := command.AuditIntent{ID: [16]byte{1}, Action: "dlq.discard"}
+	r.apply(intent, command.Discard{EmitterRef: b.EmitterRef, Intent: intent.ID, Seqs: []uint64{2}})
+
+	// Delivered, discarded, dead, pending at b, pending at a.
+	for i, needed := range []bool{false, false, true, true, true} {
+		require.Equal(t, needed, r.m.NeedsPayload(a.ChannelIndex, uint64(i+1)), "event %d", i+1)
+	}
+	require.False(t, r.m.NeedsPayload(r.index+1, 3), "a channel that does not exist")
+}
+
+func TestEventsStayReadableForTheirKeepAndAGraceButNotAfterADeletion(t *testing.T) {
+	r := newHarness(t)
+	c := channelOf("c", fileEmitter("e", 1, 0, 0))
+	c.Retention.Keep = spec.Duration(time.Hour)
+	index := r.put(c).Index
+	keptAfter := r.stamp - int64(time.Hour+55*time.Second)
+
+	require.Equal(t, Retention{KeptAfter: keptAfter}, r.m.RetentionAt(index, r.stamp))
+	r.send("c", "")
+	require.Equal(t, Retention{KeptAfter: keptAfter, NeedsSome: true}, r.m.RetentionAt(index, r.stamp))
+	require.Greater(t, r.m.RetentionAt(r.index+1, r.stamp).KeptAfter, r.stamp)
+}
+
+func TestACarryMayLackOnlyPayloadsThatNothingNeeds(t *testing.T) {
+	for erased, want := range []command.Status{command.OK, command.NotNeeded, command.NotNeeded, command.NotNeeded} {
+		r, e, at := carryRig(t)
+		require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
+
+		require.Equal(t, want, r.carry(r.erasing(r.carryOf("c", 1, 4, 0, at), erased)), "without payload %d", erased)
+	}
+}
+
+func TestANewEmitterStartsAfterTheLastRunWithAnErasedPayload(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("older", fileEmitter("e", 1, 0, 0)))
+	r.send("older", "") // holds the floor, so that only the erasure limits the start
+	r.put(channelOf("c", fileEmitter("e", 2, 0, 0)))
+	e := r.own(r.emitter("c", 0))
+
+	// Three batches, each with a point and a carried run of its own. The first two lack their first payload.
+	var at []event.Position
+	for range 3 {
+		r.stamp += pointSpan
+		at = append(at, positions(r.send("c", "", "").Index, 0, 2)...)
+	}
+	for _, first := range []uint64{1, 3} {
+		require.Equal(t, command.OK, r.report(e, command.Outcome{First: first, Last: first, Kind: delivery.Delivered}))
+		require.Equal(t, command.OK, r.carry(r.erasing(r.carryOf("c", first, first+1, 0, at), 0)))
+	}
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 5, 6, 0, at)))
+
+	r.m = r.reopen() // the checkpoint must know of the erasure too
+	late := fileEmitter("late", 1, 0, 0)
+	late.Start = "earliest"
+	r.put(channelOf("c", fileEmitter("e", 2, 0, 0), late))
+	require.EqualValues(t, 4, r.emitter("c", 1).StartSeq)
+}
