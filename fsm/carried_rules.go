@@ -200,6 +200,14 @@ func (e *emitter) pendingBatch(first, last uint64) (Batch, bool) {
 	return e.batches.find(seq)
 }
 
+// dropCarriedIfNowSparse looks at all runs of the channel once the emitter has filtered its first event. From then on it no
+// longer needs the resolved events inside any of its pending batches, and their runs would hold the floor.
+func (s *state) dropCarriedIfNowSparse(e *emitter, wasSparse bool) {
+	if e.sparse() && !wasSparse {
+		s.dropCarried(e.ch, 1, e.ch.seq)
+	}
+}
+
 // dropCarriedOf removes the runs that are no longer needed in the batches touched by the outcomes.
 func (s *state) dropCarriedOf(e *emitter, all []command.Outcome) {
 	for i := 0; i < len(all) && len(e.ch.carried.runs) > 0; i++ {

@@ -244,3 +244,23 @@ func TestTwoCarriedEventsNeverShareAPosition(t *testing.T) {
 	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 1, 1, 0, at)))
 	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 3, 3, 0, at)))
 }
+
+func TestTheFirstFilteredEventOfAnEmitterFreesTheCarriedEventsThatItNoLongerNeeds(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("e", 3, 0, 0)))
+	e := r.own(r.emitter("c", 0))
+	at := positions(r.send("c", make([]string, 6)...).Index, 0, 6)
+
+	// The middle of the first batch is delivered, and is carried in a run of its own.
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Delivered}))
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 2, 2, 0, at)))
+	goal := r.index + 1
+
+	// Filtering the other batch makes the emitter sparse, so that it needs only the ends of the first one.
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 4, Last: 6, Kind: delivery.Filtered}))
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 1, 0, at)))
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 3, 3, 0, at)))
+
+	require.Empty(t, r.m.NeededBelow(goal, 10))
+	require.GreaterOrEqual(t, r.m.Floor(), goal, "nothing is left to carry")
+}

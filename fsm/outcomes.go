@@ -22,11 +22,13 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 			return command.OutcomesResult{Status: command.Malformed}
 		}
 	}
-	low := e.low
+
+	low, wasSparse := e.low, e.sparse()
 	for i := range o.Outcomes {
 		s.applyOutcome(e, &o.Outcomes[i])
 	}
 	s.releaseResolved(e, low, o.Outcomes)
+	s.dropCarriedIfNowSparse(e, wasSparse)
 	return command.OutcomesResult{Status: command.OK}
 }
 

@@ -97,6 +97,7 @@ func (e *emitter) validVerdicts(v command.VerdictRange) bool {
 // decide resolves the events between the selected ones as filtered.
 func (e *emitter) decide(s *state, v command.VerdictRange) {
 	r, from := &e.routing, v.First
+	wasSparse := e.sparse()
 	for _, seq := range v.Selected {
 		r.filtered += s.resolveAll(e, from, seq-1)
 		r.selected = seq
@@ -113,6 +114,7 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 	s.mark(e.rowProgress)
 	s.moveNeed(e)
 	s.dropCarried(e.ch, e.batchStart(v.First), v.Last)
+	s.dropCarriedIfNowSparse(e, wasSparse)
 	for _, row := range e.batches.prune(e.low) {
 		s.mark(row)
 	}

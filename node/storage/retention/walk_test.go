@@ -68,7 +68,6 @@ func takeWalk(t *testing.T, seed uint64) {
 	}
 	for range stepsPerWalk {
 		oneOf(w, steps...)()
-		w.dropStaleRuns()
 
 		w.checkTwin()
 		w.deleteBelowFloor()
@@ -87,7 +86,6 @@ type walk struct {
 	sent     map[string][]sentEvent // by channel, in the order of their sequence numbers
 	heldBack [][]byte               // carry commands that were proposed, but are not committed yet
 	floor    uint64                 // the log below it is deleted
-	filtered map[string]bool        // the emitters that have filtered an event
 
 	// twin was restored from a snapshot, so it has only the replicated state. It is nil before the first snapshot.
 	twin *fsm.Machine
@@ -100,11 +98,10 @@ type sentEvent struct {
 
 func newWalk(t *testing.T, seed uint64) *walk {
 	w := &walk{
-		Bed:      testbed.New(t),
-		t:        t,
-		random:   rand.New(rand.NewPCG(seed, 1)),
-		sent:     map[string][]sentEvent{},
-		filtered: map[string]bool{},
+		Bed:    testbed.New(t),
+		t:      t,
+		random: rand.New(rand.NewPCG(seed, 1)),
+		sent:   map[string][]sentEvent{},
 	}
 
 	w.keeper = erasingKeeperOn(w.Bed)
@@ -185,23 +182,6 @@ func (w *walk) releaseFloor(name string) {
 	newest := w.Emitter(name, c.Spec.Emitters[len(c.Spec.Emitters)-1].Name)
 	if newest.StartSeq < c.Seq && w.Machine.CarriedTotal().Events > 0 {
 		w.sendTo(name, 1)
-	}
-}
-
-// dropStaleRuns works around a known bug: from its first filtered event on, an emitter no longer needs the resolved events
-// inside its pending batches, but their carried runs stay and hold the floor. Any change of the channel drops them.
-func (w *walk) dropStaleRuns() {
-	for i := range w.specs {
-		c := &w.specs[i]
-		ledger, _ := w.Machine.LedgerOf(c.Name)
-
-		for _, row := range ledger.Rows {
-			if row.Filtered > 0 && !w.filtered[row.Emitter] {
-				w.filtered[row.Emitter] = true
-				c.Retention.Keep++
-				w.put(*c)
-			}
-		}
 	}
 }
 
