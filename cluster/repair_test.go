@@ -165,6 +165,39 @@ func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 	})
 }
 
+// The node's state lags behind its log, as after a power cut, so it cannot tell by itself that its last entries are committed.
+func TestRepairRestoresALastEntryIfThePeerHasTheEntryBeforeIt(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 5)
+		want := nodes[0].sm.commands()
+		damaged := nodes[0]
+		last, err := walLast(damaged)
+		require.NoError(t, err)
+
+		nodes[1].start()
+		nodes[2].start()
+		commit(t, "after", plain[1:]...)
+		nodes[2].stop()
+		wait.Until(t, 10*time.Second, func() bool { return leaderOf(plain[1]) == nil }, "the leader steps down")
+
+		damaged.flipHeader(last)
+		damaged.sm = &toySM{}
+		damaged.start()
+
+		// The third node is down, so no leader can send the entry. The node either repairs its log or cuts it.
+		wait.Until(t, 10*time.Second, func() bool { return len(damaged.wal.Damage()) == 0 }, "the damage is gone")
+		now, err := damaged.wal.LastIndex()
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, now, last, "the log was cut")
+
+		nodes[2].start()
+		commit(t, "repaired", plain...)
+		awaitSame(t, plain...)
+		require.Equal(t, want, damaged.sm.commands()[:len(want)])
+	})
+}
+
 // A deposed leader's log ends with entries that were never committed, and one of them loses its header. If the repair put
 // the committed entry of that index at the end of the log, Raft would take the stale entries before it for committed too.
 // In the middle of the log, that entry would break the order of terms, and the node could not start.

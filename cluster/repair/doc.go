@@ -5,5 +5,5 @@
 // Damage found later, by a read or by the periodic scrub, is repaired while Raft runs.
 //
 // An entry from a peer is accepted only with a proof that it is the lost one: its checksum, a later entry that
-// both nodes have, or the knowledge of both nodes that their logs are committed up to there.
+// both nodes have, or the peer's knowledge that it is committed together with a proof that no stale entry precedes it.
 package repair

@@ -13,8 +13,10 @@ import (
 	"penstock/cluster/replica"
 )
 
-// wanted is a range of entries to fetch, with the evidence to verify them: surviving headers, or a later entry as
-// anchor. Without either, as at a damaged end of the log, only entries that both nodes know to be committed are accepted.
+// wanted is a range of entries to fetch, with the evidence to verify them: surviving headers, or an anchor, which is an
+// entry that the peer must have too. An anchor after the range proves that the peer's entries are the lost ones. The end of
+// the log can only have an anchor before it, which proves that committed entries of the peer may follow. Without any
+// evidence, both nodes must know that the entries are committed.
 type wanted struct {
 	first, last        uint64
 	anchor, anchorTerm uint64
@@ -39,7 +41,9 @@ func (r *Repairer) wantedEntries() ([]wanted, error) {
 			continue
 		case d.OpenEnd:
 			if mark >= d.First {
-				out = append(out, wanted{first: d.First, last: mark, committed: committed, openEnd: true})
+				w := wanted{first: d.First, last: mark, committed: committed, openEnd: true}
+				w.anchor, w.anchorTerm = r.anchorBefore(d.First)
+				out = append(out, w)
 			}
 			continue
 		}
@@ -48,9 +52,25 @@ func (r *Repairer) wantedEntries() ([]wanted, error) {
 			w.known = map[uint64]replica.LogDamage{d.First: d}
 		}
 		w.anchor, w.anchorTerm = r.anchorBehind(damage[i+1:], d.Last+1, last)
+		if d.Last >= last {
+			w.anchor, w.anchorTerm = r.anchorBefore(d.First)
+		}
 		out = append(out, w)
 	}
 	return out, nil
+}
+
+// anchorBefore returns the entry before a damaged end of the log, if its term is known. It returns none once Raft runs,
+// because Raft remembers the term of its last entry, which the repair could change.
+func (r *Repairer) anchorBefore(first uint64) (anchor, term uint64) {
+	if !r.node.Repairing() {
+		return 0, 0
+	}
+	term, err := r.replica.Log.RawTermOf(first - 1)
+	if err != nil {
+		return 0, 0
+	}
+	return first - 1, term
 }
 
 // anchorBehind finds the first entry from index on whose term is known here.
@@ -145,9 +165,15 @@ func (r *Repairer) putBack(ctx context.Context, entries []*raft.Log, appended bo
 
 // accept returns the entries that are proven to be the lost ones. For an open end it stops at the first gap.
 func (w *wanted) accept(response *repairResponse, from uint64) (good []*raft.Log) {
-	// The peer's word is not enough, because this log may have had an uncommitted entry at that index. A committed entry in
-	// its place would make Raft take the uncommitted ones before it for committed too (the log matching property).
-	committed := min(w.committed, response.committed)
+	sameEntries := response.anchored && w.anchor > w.last
+	samePrefix := response.anchored && w.anchor < w.first
+
+	// The peer's word is enough only if the two logs agree before the range. Otherwise this log may have uncommitted entries
+	// there, and a committed one after them would make Raft take them for committed too (the log matching property).
+	committed := response.committed
+	if !samePrefix {
+		committed = min(committed, w.committed)
+	}
 
 	for _, e := range response.entries {
 		d, known := w.known[e.Index]
@@ -156,7 +182,7 @@ func (w *wanted) accept(response *repairResponse, from uint64) (good []*raft.Log
 		case w.openEnd && e.Index != from+uint64(len(good)):
 			return good
 		case known && (d.Term != e.Term || d.PayloadCRC != payloadCRC(e)):
-		case !known && !response.anchored && e.Index > committed:
+		case !known && !sameEntries && e.Index > committed:
 		default:
 			good = append(good, e)
 		}

@@ -46,7 +46,8 @@ func TestANodeTakesOnlyEntriesThatAreProvenToBeItsLostOnes(t *testing.T) {
 	}
 	span := wanted{first: 5, last: 7, committed: 9}
 	end := wanted{first: 5, last: 7, committed: 9, openEnd: true}
-	maybeStale := wanted{first: 5, last: 7, committed: 5}
+	maybeStale := wanted{first: 5, last: 7, committed: 5, anchor: 8}
+	afterAnchor := wanted{first: 5, last: 7, anchor: 4}
 	for name, c := range map[string]struct {
 		wanted   wanted
 		response repairResponse
@@ -56,6 +57,8 @@ func TestANodeTakesOnlyEntriesThatAreProvenToBeItsLostOnes(t *testing.T) {
 		"committed in part":  {span, repairResponse{committed: 6, entries: entries(5, 6, 7)}, entries(5, 6)},
 		"only on the peer":   {maybeStale, repairResponse{committed: 9, entries: entries(5, 6, 7)}, entries(5)},
 		"a shared anchor":    {maybeStale, repairResponse{anchored: true, entries: entries(4, 5, 7, 8)}, entries(5, 7)},
+		"the same prefix":    {afterAnchor, repairResponse{anchored: true, committed: 6, entries: entries(5, 6, 7)}, entries(5, 6)},
+		"another prefix":     {afterAnchor, repairResponse{committed: 9, entries: entries(5, 6, 7)}, nil},
 		"the same header":    {header(2, "x"), repairResponse{entries: entries(5)}, entries(5)},
 		"another term":       {header(1, "x"), repairResponse{anchored: true, committed: 9, entries: entries(5)}, nil},
 		"another payload":    {header(2, "y"), repairResponse{anchored: true, committed: 9, entries: entries(5)}, nil},
@@ -88,6 +91,7 @@ func (termLog) GetLog(index uint64, e *raft.Log) error {
 type committedNode struct{ Node }
 
 func (committedNode) Committed() uint64 { return 4 }
+func (committedNode) Repairing() bool   { return true }
 
 func repairerOf(damage ...replica.LogDamage) *Repairer {
 	log := termLog{damage: damage}
@@ -133,7 +137,7 @@ func TestAPeerConfirmsNoAnchorThatALeaderReplacesDuringTheRequest(t *testing.T) 
 	require.False(t, got.anchored)
 }
 
-func TestANodeAnchorsEachLossAtTheFirstKnownEntryAfterIt(t *testing.T) {
+func TestANodeAnchorsEachLossAfterItAndTheEndOfTheLogBeforeIt(t *testing.T) {
 	known := replica.LogDamage{First: 6, Last: 6, Known: true, Term: 1}
 	got, err := repairerOf(
 		replica.LogDamage{First: 4, Last: 5}, known, replica.LogDamage{First: 7, Last: 7},
@@ -144,7 +148,7 @@ func TestANodeAnchorsEachLossAtTheFirstKnownEntryAfterIt(t *testing.T) {
 		{first: 4, last: 5, committed: 4, anchor: 6, anchorTerm: 1},
 		{first: 6, last: 6, committed: 4, anchor: 8, anchorTerm: 2, known: map[uint64]replica.LogDamage{6: known}},
 		{first: 7, last: 7, committed: 4, anchor: 8, anchorTerm: 2},
-		{first: 9, last: 9, committed: 4},
-		{first: 10, last: 10, committed: 4, openEnd: true},
+		{first: 9, last: 9, committed: 4, anchor: 8, anchorTerm: 2},
+		{first: 10, last: 10, committed: 4, anchor: 9, anchorTerm: 2, openEnd: true},
 	}, got)
 }

@@ -29,24 +29,25 @@ import "slices"
 type rule string
 
 const (
-	cutRaisesDoubt     rule = "cutting off damage raises the doubt"               // Replica.DiscardDamage
-	lostEndRaisesDoubt rule = "a lost end of the log raises the doubt"            // Replica.checkLog, coverEnd, CompareEnd
-	doubtIsDurable     rule = "the doubt survives a restart"                      // replica.OpenDoubt
-	damageStillCounts  rule = "a vote counts the entries after damage"            // Replica.LogEnd, decision 0050
-	oldVoteIsRejected  rule = "a vote store older than the log is rejected"       // Replica.CheckTerm
-	noVoteInDoubt      rule = "a node in doubt does not vote"                     // voteGuard.mayVote
-	noStandingInDoubt  rule = "a node in doubt does not stand for election"       // voteGuard.mayStand
-	barrierIsNew       rule = "the barrier is a new entry"                        // voteGuard.serve
-	barrierIsHeld      rule = "the doubt lasts until the log has the barrier"     // voteGuard.run
-	barrierTermMatches rule = "a log that is merely long enough is no proof"      // Replica.HoldsCommitted
-	barrierIsCommitted rule = "the barrier is committed"                          // leaderTerm.commitBarrier
-	resortNeedsBestLog rule = "the last resort needs the best log of all voters"  // voteGuard.lastResort
-	resortOnlyIfNeeded rule = "the last resort needs a majority in doubt"         // voteGuard.lastResort
-	resortCoversState  rule = "the last resort needs a log as long as the state"  // voteGuard.lastResort
-	headerMatches      rule = "a repair matches the surviving header"             // wanted.accept
-	anchorMatches      rule = "an anchor has the same term on both nodes"         // Repairer.serveLogRead
-	committedOnPeer    rule = "an unanchored repair is committed on the peer"     // wanted.accept
-	committedHere      rule = "an unanchored repair is committed on the node too" // wanted.accept
+	cutRaisesDoubt     rule = "cutting off damage raises the doubt"              // Replica.DiscardDamage
+	lostEndRaisesDoubt rule = "a lost end of the log raises the doubt"           // Replica.checkLog, coverEnd, CompareEnd
+	doubtIsDurable     rule = "the doubt survives a restart"                     // replica.OpenDoubt
+	damageStillCounts  rule = "a vote counts the entries after damage"           // Replica.LogEnd, decision 0050
+	oldVoteIsRejected  rule = "a vote store older than the log is rejected"      // Replica.CheckTerm
+	noVoteInDoubt      rule = "a node in doubt does not vote"                    // voteGuard.mayVote
+	noStandingInDoubt  rule = "a node in doubt does not stand for election"      // voteGuard.mayStand
+	barrierIsNew       rule = "the barrier is a new entry"                       // voteGuard.serve
+	barrierIsHeld      rule = "the doubt lasts until the log has the barrier"    // voteGuard.run
+	barrierTermMatches rule = "a log that is merely long enough is no proof"     // Replica.HoldsCommitted
+	barrierIsCommitted rule = "the barrier is committed"                         // leaderTerm.commitBarrier
+	resortNeedsBestLog rule = "the last resort needs the best log of all voters" // voteGuard.lastResort
+	resortOnlyIfNeeded rule = "the last resort needs a majority in doubt"        // voteGuard.lastResort
+	resortCoversState  rule = "the last resort needs a log as long as the state" // voteGuard.lastResort
+	headerMatches      rule = "a repair matches the surviving header"            // wanted.accept
+	anchorMatches      rule = "an anchor has the same term on both nodes"        // Repairer.serveLogRead
+	committedOnPeer    rule = "an unanchored repair is committed on the peer"    // wanted.accept
+	committedHere      rule = "no stale entry precedes an unanchored repair"     // wanted.accept
+	prefixMatches      rule = "the entry before a damaged end has the same term" // Repairer.anchorBefore
 )
 
 // These are assumptions about faults, which no code enforces. A search leaves them out like rules.
@@ -348,6 +349,7 @@ func (m *model) repair(n, peer *node, index uint8) bool {
 	if n.log[index].damage == intact || !peer.canRead(index) || !m.provesCopy(n, peer, index) {
 		return false
 	}
+	n.raiseTerm(peer.log[index].term) // Repairer.putBack
 	n.log[index] = peer.log[index]
 	return n.termsAreInOrder()
 }
@@ -396,8 +398,28 @@ func (m *model) sharesAnchor(n, peer *node, index uint8) bool {
 
 func (m *model) provesCommitted(n, peer *node, index uint8) bool {
 	onPeer := index <= peer.committed || !m.follows(committedOnPeer)
-	here := index <= n.committed || !m.follows(committedHere)
+	here := index <= n.committed || m.sharesPrefix(n, peer, index) || !m.follows(committedHere)
 	return onPeer && here
+}
+
+// sharesPrefix reports whether index begins the damaged end of the node's log, and the peer has the entry before it
+// (Repairer.anchorBefore). A real log begins with an entry that all nodes have, so index 1 needs no comparison.
+func (m *model) sharesPrefix(n, peer *node, index uint8) bool {
+	for later := index; later <= n.last; later++ {
+		if n.log[later].damage != headerLost {
+			return false
+		}
+	}
+	if n.leads { // Raft runs.
+		return false
+	}
+	if index == 1 {
+		return true
+	}
+
+	before := index - 1
+	sameTerm := peer.log[before].term == n.log[before].term
+	return n.log[before].damage != headerLost && peer.canRead(before) && (sameTerm || !m.follows(prefixMatches))
 }
 
 // Doubt

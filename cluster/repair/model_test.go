@@ -45,6 +45,7 @@ func TestModelNeedsItsRules(t *testing.T) {
 		{model{terms: 2, entries: 2, faults: 1, keepsVotes: true, without: []rule{anchorMatches}}, entryReplaced},
 		{model{terms: 2, entries: 1, faults: 1, keepsVotes: true, without: []rule{committedOnPeer}}, entryReplaced},
 		{model{terms: 2, entries: 2, faults: 1, keepsVotes: true, without: []rule{committedHere}}, entryReplaced},
+		{model{terms: 2, entries: 2, faults: 1, keepsVotes: true, without: []rule{prefixMatches}}, entryReplaced},
 
 		{model{terms: 2, entries: 1, faults: 1, without: []rule{oldVoteIsRejected}}, twoLeaders},
 		{model{terms: 2, entries: 1, faults: 1, without: []rule{barrierIsNew}}, twoLeaders},
