@@ -64,6 +64,10 @@ func checkReminders(in Input, f *facts) *Result {
 			}
 		}
 
+		if m.poison && !m.replay.possible && arrived {
+			r.fail("%s is poison, but was sent at %v without a replay", id, round(m.attempts[0]))
+		}
+
 		owed := m.schedule.confirmed && !m.poison && !m.cancel.possible
 		if owed && !arrived {
 			r.fail("%s was acknowledged at %v, but never arrived", id, round(m.schedule.confirmedAt))
@@ -108,7 +112,7 @@ func remindersOf(in Input, f *facts) map[string]*reminder {
 			m.cancel.add(response)
 		case history.SendNow:
 			m.sendNow.add(response)
-		case history.ReplayDelayed:
+		case history.ReplayDelayed, history.ReplayPoison:
 			m.replay.add(response)
 		}
 	}

@@ -52,7 +52,8 @@ const (
 	Schedule      = "schedule"       // ingest of the event
 	Cancel        = "cancel"         // a discard of the event while it is delayed
 	SendNow       = "send-now"       // a request to send it before it is due
-	ReplayDelayed = "replay-delayed" // any other replay, which must still wait for the due time
+	ReplayDelayed = "replay-delayed" // a replay by its position, which must still wait for the due time
+	ReplayPoison  = "replay-poison"  // the same for an event that is poison, by its id
 )
 
 // The queues between which move tasks run. The body of a message is "QUEUE GROUP NUMBER".

@@ -71,21 +71,36 @@ var evidentStates = map[string]func(check.Input) bool{
 	"a job gave up on events": func(in check.Input) bool {
 		return slices.ContainsFunc(in.Actions, func(a history.Action) bool { return a.Job != nil && a.Job.Failed > 0 })
 	},
-	"a cluster was restored from a backup": wasRestored,
-	"a cluster with queues was restored":   func(in check.Input) bool { return wasRestored(in) && confirmed(history.Receive)(in) },
-	"a delayed event was cancelled":        confirmed(history.Cancel),
-	"a delayed event was sent on request":  confirmed(history.SendNow),
-	"a delayed event was replayed":         confirmed(history.ReplayDelayed),
+	"a cluster was restored from a backup":           wasRestored,
+	"a cluster with queues was restored":             func(in check.Input) bool { return wasRestored(in) && confirmed(history.Receive)(in) },
+	"a delayed event was cancelled":                  confirmed(history.Cancel),
+	"a delayed event was sent on request":            confirmed(history.SendNow),
+	"a cancelled event was replayed":                 confirmed(history.Cancel, history.ReplayDelayed),
+	"an event that was sent on request was replayed": confirmed(history.SendNow, history.ReplayDelayed),
+	"delayed poison was replayed":                    confirmed(history.ReplayPoison),
 }
 
 func wasRestored(in check.Input) bool {
 	return slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return f.Kind == "restore" && f.Phase == history.Confirmed })
 }
 
-// confirmed returns a test for a successful operation of that kind.
-func confirmed(function string) func(check.Input) bool {
+// confirmed returns a test for a client that had a successful operation of each of these kinds.
+func confirmed(functions ...string) func(check.Input) bool {
 	return func(in check.Input) bool {
-		return slices.ContainsFunc(in.Ops, func(op history.Op) bool { return op.F == function && op.Type == history.OK })
+		succeeded := map[string]map[string]bool{} // by client and function
+		for _, op := range in.Ops {
+			if op.Type != history.OK || !slices.Contains(functions, op.F) {
+				continue
+			}
+			if succeeded[op.Client] == nil {
+				succeeded[op.Client] = map[string]bool{}
+			}
+			succeeded[op.Client][op.F] = true
+			if len(succeeded[op.Client]) == len(functions) {
+				return true
+			}
+		}
+		return false
 	}
 }
 

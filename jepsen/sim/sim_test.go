@@ -154,7 +154,9 @@ func TestARestoreKeepsThePromisesOfQueuesAndReminders(t *testing.T) {
 		"a cluster with queues was restored",
 		"a delayed event was cancelled",
 		"a delayed event was sent on request",
-		"a delayed event was replayed",
+		"a cancelled event was replayed",
+		"an event that was sent on request was replayed",
+		"delayed poison was replayed",
 	})
 }
 

@@ -55,6 +55,7 @@ func (u *queueUser) competeWithMoves(ctx, stop context.Context) {
 // startMoves starts tasks with and without a rate, and cancels every third.
 func (u *queueUser) startMoves(stop context.Context, operators []*client.Client) {
 	post := func(path string, body map[string]string) client.Response {
+		defer u.env.beginRequest()()
 		text, _ := json.Marshal(body) // texts cannot fail
 		return operators[u.random.IntN(len(operators))].Do(stop, http.MethodPost, path, nil, "application/json", text)
 	}

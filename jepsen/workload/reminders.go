@@ -139,7 +139,7 @@ func (r *reminder) sendNow(ctx context.Context) {
 func (r *reminder) replayPoison(ctx context.Context) {
 	if id, ok := r.find(ctx, "poison"); ok {
 		request := map[string]any{"ids": []string{id}, "force": true}
-		r.act(ctx, history.ReplayDelayed, "/v1/dlq/replay", request, "delivered")
+		r.act(ctx, history.ReplayPoison, "/v1/dlq/replay", request, "delivered")
 	}
 }
 
