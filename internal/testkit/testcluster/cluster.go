@@ -4,6 +4,11 @@
 // fail, calls [New] and starts the nodes itself. Either way, every process is killed when the test ends, and a failed
 // test shows the end of each node's log.
 //
+//	c := testcluster.Start(t, testcluster.Options{})
+//	spec := `{"semantics": "at-least-once", "order": "none", "emitters": [{"name": "out", "kind": "stdout"}]}`
+//	_, err := c.Client().PutChannel(t.Context(), "orders", json.RawMessage(spec), client.PutOptions{})
+//	testcluster.Leader(t, c.Nodes).Kill()
+//
 // Methods fail the test instead of returning an error, and they wait no longer than [wait.Limit].
 package testcluster
 
