@@ -302,7 +302,7 @@ func TestWritesResumeWithinThreeSecondsOfALeadersCrash(t *testing.T) {
 
 		leader := awaitLeader(t, nodes...)
 		crashed := time.Now()
-		leader.stop()
+		leader.isolate(true, nodes...) // A clean stop would tell the others.
 		commit(t, "after", otherNodes(nodes, leader)...)
 		require.Less(t, time.Since(crashed), 3*time.Second)
 	})

@@ -105,6 +105,7 @@ func TestBucketBackupIsEncryptedAndIdleClustersUploadNothing(t *testing.T) {
 }
 
 func TestBucketRestoreAfterDamageFailsClearlyOrHasTheRightHash(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	for _, encrypted := range []bool{false, true} {
 		bubble.Run(t, fmt.Sprint("encrypted=", encrypted), func(t *testing.T) {
@@ -221,6 +222,7 @@ func TestBucketOutageNeitherDelaysIngestNorFillsTheLog(t *testing.T) {
 }
 
 func TestBucketOutageHoldsEntriesOnlyForALimitedTime(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		store := newMemoryBucket()
@@ -353,6 +355,7 @@ func TestBucketChainGoesOnWithoutAGapUnderANewLeader(t *testing.T) {
 }
 
 func TestBucketLossIsReportedWhenNobodyUploads(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := startThreeBackedUp(t, newMemoryBucket(), func(i int, cfg *config.Config) {

@@ -10,12 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"penstock/client/apitype"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/systems"
 	"penstock/node/config"
-
-	"github.com/stretchr/testify/require"
 )
 
 // These tests count work in virtual time, so a busy machine hardly moves their figures.
@@ -144,6 +145,7 @@ func TestEventsAndOutcomesShareEntriesAndFsyncs(t *testing.T) {
 }
 
 func TestAnIdleClusterSleepsAndEventsDoNotWakeIdleEmitters(t *testing.T) {
+	systems.Only(t)
 	withTrio(t, func(t *testing.T, c *trio) {
 		idle := wakeUps(func() { time.Sleep(10 * time.Second) }) / 10
 		perEvent := func() float64 {

@@ -13,6 +13,7 @@ import (
 
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 )
 
 // patient starts a node whose ordinary timeouts are longer than any test.
@@ -77,6 +78,7 @@ func TestAHeaderHasFewFields(t *testing.T) {
 }
 
 func TestANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
+	systems.Only(t)
 	for request, want := range map[string]int{
 		"GET /healthz": 400,
 		"GET /v1/channels/orders/events?wait=60s": 400,

@@ -315,7 +315,7 @@ func (p *pilot) suffer(within time.Duration, all ...trouble) {
 
 func TestStatusNamesEachIncidentAndIsClearSoonAfterIt(t *testing.T) {
 	systems.Only(t)
-	if systems.Race() { // it would take five minutes; the test of three incidents looks for races
+	if systems.Race() { // it would take five minutes; its short form looks for races
 		systems.RunsWith(t, "test-systems")
 	}
 	sufferEach(t, troubles...)

@@ -240,6 +240,34 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 	}
 }
 
+func TestAHangingDestinationDoesNotHoldAStopBeyondTheDrain(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		attempted := make(chan struct{}, 1)
+		destination := bubble.Server(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body) // Only then does the server notice that the client has left.
+			attempted <- struct{}{}
+			<-r.Context().Done()
+		}))
+
+		const drain = 8 * time.Second
+		cfg := single(t)
+		cfg.Drain = spec.Duration(drain)
+		r := start(t, cfg)
+		channel := fmt.Sprintf(`{"semantics":"at-least-once","order":"none",
+			"emitters":[{"name":"hook","kind":"webhook","webhook":{"url":%q,"timeout":"1m"}}]}`, destination.URL)
+		code, body := r.request("PUT", "/v1/channels/orders", "application/json", strings.NewReader(channel))
+		require.Less(t, code, 300, body)
+		code, body = r.request("POST", "/v1/channels/orders/events", "application/json", strings.NewReader("{}"))
+		require.Equal(t, http.StatusOK, code, body)
+		<-attempted
+
+		stopped := time.Now()
+		r.stop()
+		require.NoError(t, r.wait())
+		require.LessOrEqual(t, time.Since(stopped), drain)
+	})
+}
+
 func TestNonMemberSaysHowToJoin(t *testing.T) {
 	s := cluster.Status{NodeID: "n9", Outside: true}
 	require.EqualError(t, notReadyReason(s, false), "n9 is not a member yet: penstock cluster join n9")

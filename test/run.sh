@@ -54,8 +54,9 @@ unit_packages() {
 	with_tests ./node ./fsm ./cluster ./wal ./emit ./node/api ./... "$module/client/..." "$module/plugin/..." | grep -v "^$module/test/"
 }
 
-# Less garbage collection saves CPU time in the compiler, the linker and the tests.
-packages() { GOGC=400 go_test -p "$jobs" $(unit_packages) ./test/repo; }
+# Less garbage collection saves CPU time in the compiler, the linker and the tests. The tools run side by side, so each of
+# them needs only one thread, and then wastes no time on idle ones.
+packages() { GOGC=400 go_test -toolexec 'env GOMAXPROCS=1' -p "$jobs" $(unit_packages) ./test/repo; }
 
 # With the race detector, tests need too much memory for that. So only their compilation gets the higher GOGC.
 race() {
@@ -87,7 +88,7 @@ systems_in() {
 systems() {
 	export PENSTOCK_SYSTEMS=1
 	local status=0 dir
-	# Several of these measure latency or memory, so no other test runs beside them.
+	# Several of these load the nodes fully and allow no election, so no other test runs beside them.
 	systems_in ./test/e2e || status=1
 
 	(connect) &

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 )
@@ -103,6 +104,7 @@ func states(t *testing.T) (map[string]image, *specimen) {
 }
 
 func TestAnIOErrorOfAStartOrARepairIsNeitherHiddenNorTakenForDamage(t *testing.T) {
+	systems.Only(t)
 	images, sp := states(t)
 	for what, img := range images {
 		t.Run(what, func(t *testing.T) {

@@ -290,7 +290,7 @@ func TestRequestsToAnIssuerTakeTheCareOfAWebhook(t *testing.T) {
 			server.respond(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 			began := time.Now()
 			fails(t, server.URL, "no response")
-			require.Equal(t, 5*time.Second, time.Since(began))
+			require.Equal(t, time.Minute, time.Since(began), "the timeout of newSink")
 		})
 		t.Run(name+" trusts the private CA", func(t *testing.T) {
 			server := bubble.UnstartedServer(t, withJSON(http.StatusTeapot, ""))

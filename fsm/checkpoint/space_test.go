@@ -103,6 +103,7 @@ func oneRow(n byte, size int) []fsm.Row {
 // The store estimates the space of a write before it begins, and never too low. Without that space it changes nothing.
 // A file with many free pages needs no more space.
 func TestWriteStaysWithinItsSpaceEstimate(t *testing.T) {
+	systems.Only(t)
 	path, space, asked := filepath.Join(t.TempDir(), "fsm.db"), int64(0), 0
 	s, err := Open(path, Config{FreeSpace: func() int64 { asked++; return space }})
 	require.NoError(t, err)

@@ -18,10 +18,12 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/systems"
 )
 
 // An operator tries to bury an action: first with flood.json, which changes nothing, and then with real actions.
 func TestAnOperatorCannotFloodOutAnAction(t *testing.T) {
+	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.DeadLetters("n2", 1)

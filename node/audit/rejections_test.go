@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm"
+	"penstock/internal/testkit/systems"
 	"penstock/node/internal/testbed"
 )
 
 // A month of rejections on every action must use only a small part of the trail's 10,000 records.
 func TestAFloodOfRejectionsDoesNotPushTheTrailOut(t *testing.T) {
+	systems.Only(t)
 	r, now, records, counted := newRejections(), time.Unix(1e9, 0), 0, 0
 	const hours = 24 * 30
 	for range hours * 60 * 6 { // every ten seconds of a month

@@ -200,18 +200,17 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 		return all
 	}
 	first := bursts()
-	began := time.Now()
-	var again time.Duration
-	wait.Within(t, 10*time.Minute, "p99 is within 1.5 times its old value", func() error {
-		if again = p99Of(load.run(normal, burst/2)); systems.Full() && again > calm*3/2 {
-			return fmt.Errorf("%v, and %v before the burst", again, calm)
-		}
-		return nil
-	})
-	back := time.Since(began)
+	if systems.Full() {
+		wait.Within(t, 10*time.Minute, "p99 is within 1.5 times its old value", func() error {
+			if again := p99Of(load.run(normal, burst/2)); again > calm*3/2 {
+				return fmt.Errorf("%v, and %v before the burst", again, calm)
+			}
+			return nil
+		})
+	}
 	time.Sleep(window) // the keys of the burst expire
 	second := bursts()
-	t.Logf("p99 %v before the burst, %v in it, %v after it (within %v); files %v, after a second burst %v", calm, high, again, back.Round(time.Second), first, second)
+	t.Logf("p99 %v before the burst, %v in it; files %v, after a second burst %v", calm, high, first, second)
 	for i := range first {
 		require.LessOrEqual(t, second[i], first[i]*3/2+4*mib, "free pages are used again")
 	}

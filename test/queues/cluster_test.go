@@ -46,6 +46,7 @@ tls: {cert: %[2]s/n1.pem, key: %[2]s/n1.key, http: accept, raft: off, gossip: of
 	c.Cluster = testcluster.New(t, testcluster.Options{
 		Name:     "queues",
 		Settings: fmt.Sprintf(settings, tokens, c.tlsDir),
+		Drain:    "30s",
 		Env:      env,
 		Token:    sqsclient.Token,
 	})

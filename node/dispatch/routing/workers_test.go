@@ -17,6 +17,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/filter"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/systems"
 	"penstock/node/internal/testbed"
 )
 
@@ -89,6 +90,7 @@ func (x *running) worstWait(name string) (worst time.Duration) {
 }
 
 func TestAHostileChannelsFiltersDoNotDelayAnHonestOne(t *testing.T) {
+	systems.Only(t)
 	whileRunning(t, func(t *testing.T, x *running) {
 		x.hostile("hostile")
 		require.LessOrEqual(t, x.worstWait("honest"), 2*roundPause, "one channel cannot take both workers")
