@@ -14,21 +14,52 @@ import (
 )
 
 func TestNoFormOfASecretSurvives(t *testing.T) {
-	const secret = `sk_live/4eC39+Hq<Lyj"WDarjtT1zdp7dc`
+	const secret = `sk_live/4eC39+Hq <Lyj"WDarjtT1zdp7dc`
 	var s Scrubber
 	s.Add("[key]", secret)
+
+	inJSON, _ := json.Marshal(secret)
 	for _, quoted := range []string{
-		secret, strings.ToUpper(secret), secret[:20], secret[9:], url.QueryEscape(secret), html.EscapeString(secret),
+		secret,
+		url.QueryEscape(secret),
+		`sk_live/4eC39%2BHq%20%3CLyj%22WDarjtT1zdp7dc`,
+		html.EscapeString(secret),
+		string(inJSON[1 : len(inJSON)-1]),
+		base64.StdEncoding.EncodeToString([]byte(secret)),
 	} {
 		require.Equal(t, "unknown key [key].", s.Scrub("unknown key "+quoted+".", 100).For(true))
 	}
-	for _, user := range []string{"a:", "ab:", "abc:"} {
-		basic := base64.StdEncoding.EncodeToString([]byte(user + secret))
-		require.Less(t, s.Scrub(basic, 100).Len(), 20, "only the user and the edges are left")
-	}
+
 	for limit := range len(secret) {
 		require.True(t, strings.HasPrefix("key [key]", s.Scrub("key "+secret, limit).For(true)), "cut at %d", limit)
 	}
+}
+
+func TestAGuessIsHiddenOnlyIfItIsTheWholeSecret(t *testing.T) {
+	for _, secret := range []string{"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "first:second-half", "two words-of-it", "dXNlcjpwYXNzd29yZA=="} {
+		var s Scrubber
+		s.Add("[key]", secret)
+
+		guesses := []string{strings.ToUpper(secret), "password"}
+		for from := range len(secret) {
+			for to := from + 1; to <= len(secret); to++ {
+				if part := secret[from:to]; part != secret {
+					guesses = append(guesses, part, base64.StdEncoding.EncodeToString([]byte(part)))
+				}
+			}
+		}
+		for _, guess := range guesses {
+			require.Equal(t, guess, s.Scrub(guess, 100).For(true))
+		}
+	}
+}
+
+// A producer knows some of the hidden values, and can put one of them right before the place where a secret is quoted.
+func TestAKnownValueCannotUncoverASecretThatItOverlaps(t *testing.T) {
+	var s Scrubber
+	s.Add("[known]", "application/json")
+	s.Add("[key]", "n0t-for-you")
+	require.Equal(t, "[known].", s.Scrub("application/json0t-for-you.", 100).For(true))
 }
 
 func TestOfAURLOnlyTheCredentialsAreHidden(t *testing.T) {
@@ -70,8 +101,8 @@ func TestASecretIsFoundUnderTheEscapesOfCommonServers(t *testing.T) {
 	for secret, quoted := range map[string][]string{
 		"ab/cd+ef/gh+ij/kl":                  {`ab\/cd+ef\/gh+ij\/kl`, "ab&#x2F;cd&#x2B;ef&#x2F;gh&#x2B;ij&#x2F;kl", "ab&#47;cd&#43;ef&#47;gh&#43;ij&#47;kl"},
 		"pässwörter":                         {`p\u00e4ssw\u00f6rter`},
-		"admin:Hunt3r!":                      {"Hunt3r!"},
-		"Basic c3ZjOlN1cDNyU2VjcmV0UGFzcw==": {"Sup3rSecretPass"},
+		"Bearer Hunt3r!":                     {"Hunt3r!"},
+		"Basic c3ZjOlN1cDNyU2VjcmV0UGFzcw==": {"Sup3rSecretPass", "c3ZjOlN1cDNyU2VjcmV0UGFzcw=="},
 	} {
 		var s Scrubber
 		s.Add("[key]", secret)

@@ -1,29 +1,35 @@
 package foreign
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"html"
 	"net/url"
+	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 )
 
-const (
-	// piece is the length from which a part of a secret is hidden. Other systems cut, split and escape what they quote.
-	piece = 8
-	// shortest is the length below which a secret is not hidden, because it would match ordinary words.
-	shortest = 4
-)
+// shortest is the length below which a secret is not hidden, because it would match ordinary words.
+const shortest = 4
 
-// Scrubber hides secrets, whatever their case, and also when they are escaped or in base64. The zero value hides
-// nothing. After the last Add it is safe for concurrent use.
+// Lookahead is how many bytes past its limit [Scrubber.Scrub] needs, to recognize a long secret that the limit cuts.
+const Lookahead = 63 << 10
+
+// Scrubber hides whole secrets, also when they are escaped or in base64.
+//
+// It never hides a part of a secret. A producer can often make a destination quote text of its choice, and if parts were
+// hidden, it could confirm a secret a few characters at a time. The price is that a destination which quotes only a part
+// of a secret shows that part to the channel's consumers.
+//
+// The zero value hides nothing. After the last Add, a Scrubber is safe for concurrent use.
 type Scrubber struct {
-	names map[string]string // by a piece of a secret, in lower case
-	// Also hides further secrets, unless it is nil. Adding a long secret is costly, so many scrubbers can share one that has it.
+	// Also hides further secrets, unless it is nil. It lets many scrubbers share the forms of a long token.
 	Also *Scrubber
+
+	names map[string]string // the replacement, by the form of a secret
 }
 
 // Add makes the scrubber replace secret by name. Of a URL it hides only the parts that can be credentials, because
@@ -32,33 +38,45 @@ func (s *Scrubber) Add(name, secret string) {
 	if s.names == nil {
 		s.names = map[string]string{}
 	}
-	for _, part := range credentials(secret) {
-		if len(part) < shortest {
+	for _, credential := range credentialsIn(strings.TrimSpace(secret)) {
+		if len(credential) < shortest {
 			continue
 		}
-		for _, form := range forms(part) {
-			form, n := lower(form), min(len(form), piece)
-			for i := 0; n >= shortest && i+n <= len(form); i++ {
-				s.names[form[i:i+n]] = name
-			}
+		for _, form := range forms(credential) {
+			s.names[form] = name
 		}
 	}
 }
 
-func credentials(secret string) []string {
-	secret = strings.TrimSpace(secret)
-	u, err := url.Parse(secret)
-	if err != nil || u.Scheme == "" || u.Host == "" {
-		return append(inBasic(secret), secret)
+// credentialsIn returns the values to hide for a secret. Each of them can be guessed on its own, so a secret is only
+// divided where a standard says that a part is a credential by itself.
+func credentialsIn(secret string) []string {
+	if u, err := url.Parse(secret); err == nil && u.Scheme != "" && u.Host != "" {
+		return credentialsInURL(u)
 	}
+
+	scheme, token, _ := strings.Cut(secret, " ")
+	switch strings.ToLower(scheme) {
+	case "bearer", "token":
+		return []string{secret, token}
+	case "basic":
+		decoded, _ := base64.StdEncoding.DecodeString(token) // If it is malformed, there is no password to hide.
+		_, password, _ := strings.Cut(string(decoded), ":")
+		return []string{secret, token, password}
+	}
+	return []string{secret}
+}
+
+func credentialsInURL(u *url.URL) []string {
 	password, hasPassword := u.User.Password()
 	parts := []string{password, u.Fragment}
-	if !hasPassword { // it may be a token
+	if !hasPassword { // The user name may be a token.
 		parts = append(parts, u.User.Username())
 	}
 	if strings.HasPrefix(u.Scheme, "http") {
-		parts = append(parts, u.Path)
+		parts = append(parts, u.Path, u.EscapedPath())
 	}
+
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
 		value := pair[strings.Index(pair, "=")+1:]
 		decoded, _ := url.QueryUnescape(value)
@@ -67,18 +85,46 @@ func credentials(secret string) []string {
 	return parts
 }
 
-// inBasic returns the password of a secret of the form USER:PASSWORD, which may be in base64 as for HTTP's Basic.
-func inBasic(secret string) []string {
-	encoded := secret[strings.LastIndex(secret, " ")+1:]
-	if decoded, err := base64.StdEncoding.DecodeString(encoded); err == nil && utf8.Valid(decoded) {
-		secret = string(decoded)
+// unescapeHTML turns a JSON string of Go into that of most other languages.
+var unescapeHTML = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
+
+// inURL turns a query-escaped value into the form in which a webhook puts a secret into its URL.
+var inURL = strings.NewReplacer("+", "%20", "%2F", "/")
+
+// forms returns the secret in each encoding that Penstock sends, and in those with which servers commonly quote it.
+// Every form encodes the whole secret.
+func forms(secret string) []string {
+	quoted, _ := json.Marshal(secret) // A string cannot fail.
+	inJSON := string(quoted[1 : len(quoted)-1])
+
+	return []string{
+		secret,
+		base64.StdEncoding.EncodeToString([]byte(secret)),
+
+		url.QueryEscape(secret),
+		url.PathEscape(secret),
+		inURL.Replace(url.QueryEscape(secret)),
+
+		inJSON,
+		unescapeHTML.Replace(inJSON),
+		strings.ReplaceAll(secret, "/", `\/`),
+		escapeEach(secret, `\u%04x`, func(r rune) bool { return r > unicode.MaxASCII }),
+		escapeEach(secret, `\u%04x`, isSymbol),
+		escapeEach(secret, `\u%04X`, isSymbol),
+
+		html.EscapeString(secret),
+		escapeEach(secret, "&#x%x;", isSymbol),
+		escapeEach(secret, "&#x%X;", isSymbol),
+		escapeEach(secret, "&#%d;", isSymbol),
 	}
-	_, password, _ := strings.Cut(secret, ":")
-	return []string{password}
 }
 
 // escapeEach formats each character of secret that needs it.
 func escapeEach(secret, format string, needs func(rune) bool) string {
+	if !strings.ContainsFunc(secret, needs) {
+		return secret
+	}
+
 	var out strings.Builder
 	for _, r := range secret {
 		if needs(r) {
@@ -94,66 +140,64 @@ func isSymbol(r rune) bool {
 	return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
 }
 
-// unescapeHTML turns a JSON string of Go into that of most other languages.
-var unescapeHTML = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
-
-func forms(secret string) []string {
-	quoted, _ := json.Marshal(secret)
-	all := []string{secret, url.QueryEscape(secret), url.PathEscape(secret), html.EscapeString(secret), string(quoted[1 : len(quoted)-1])}
-	all = append(all, strings.ReplaceAll(secret, "/", `\/`), escapeEach(secret, `\u%04x`, func(r rune) bool { return r > unicode.MaxASCII }))
-	all = append(all, unescapeHTML.Replace(string(quoted[1:len(quoted)-1])))
-	for _, format := range []string{"&#x%x;", "&#%d;", `\u%04x`} {
-		all = append(all, escapeEach(secret, format, isSymbol))
-	}
-	for skip := range 3 { // inside a longer text, base64 has one of three alignments
-		whole := secret[skip:]
-		if whole = whole[:len(whole)/3*3]; len(whole) >= piece*3/4 {
-			all = append(all, base64.StdEncoding.EncodeToString([]byte(whole)))
-		}
-	}
-	return all
-}
-
-// lower changes only ASCII letters, so that the length stays.
-func lower(text string) string {
-	b := []byte(text)
-	for i, c := range b {
-		if 'A' <= c && c <= 'Z' {
-			b[i] = c + 'a' - 'A'
-		}
-	}
-	return string(b)
-}
-
-// Lookahead is how many bytes behind the limit Scrub needs, to recognise a secret that the limit cuts.
-const Lookahead = piece
-
 // Scrub returns the start of raw without the secrets, in at most limit bytes.
 func (s *Scrubber) Scrub(raw string, limit int) Text {
-	var out []byte
-	folded := lower(raw[:min(len(raw), limit+Lookahead)])
-	for i, hiddenTo := 0, 0; i < min(len(raw), limit); i++ {
-		switch name, n := s.match(folded[i:]); {
-		case n > 0 && i >= hiddenTo:
-			out = append(out, name...)
-			hiddenTo = i + n
-		case n > 0:
-			hiddenTo = max(hiddenTo, i+n)
-		case i >= hiddenTo:
-			out = append(out, raw[i])
-		}
-	}
-	return Stored(out[:min(len(out), limit)])
+	scrubbed := s.replace(raw, min(len(raw), limit))
+	return Text{strings.Clone(scrubbed[:min(len(scrubbed), limit)])} // A substring would keep all of raw in memory.
 }
 
-// match returns the name and the length of the longest piece with which text begins.
-func (s *Scrubber) match(text string) (name string, n int) {
-	for n := min(len(text), piece); n >= shortest; n-- {
-		for next := s; next != nil; next = next.Also {
-			if name, ok := next.names[text[:n]]; ok {
-				return name, n
+// Replace returns all of text without the secrets. Use Scrub for text that is kept or shown.
+func (s *Scrubber) Replace(text string) string {
+	return s.replace(text, len(text))
+}
+
+// replace returns raw up to end, with each secret that begins before end replaced.
+func (s *Scrubber) replace(raw string, end int) string {
+	matches := s.find(raw, end)
+	if len(matches) == 0 {
+		return raw[:end]
+	}
+
+	// Secrets may overlap, and then the text of all of them must go.
+	var out strings.Builder
+	done := 0
+	for _, m := range matches {
+		if m.start >= done {
+			out.WriteString(raw[done:m.start])
+			out.WriteString(m.name)
+		}
+		done = max(done, m.end)
+	}
+	out.WriteString(raw[min(done, end):end])
+	return out.String()
+}
+
+// match is one occurrence of a secret in a text.
+type match struct {
+	start, end int
+	name       string
+}
+
+// find returns the secrets that begin before end, sorted by their start, and then with the longest first.
+func (s *Scrubber) find(raw string, end int) []match {
+	var matches []match
+	for scrubber := s; scrubber != nil; scrubber = scrubber.Also {
+		for form, name := range scrubber.names {
+			window := raw[:min(len(raw), end+len(form)-1)]
+			for from := 0; ; {
+				offset := strings.Index(window[from:], form)
+				if offset < 0 {
+					break
+				}
+				start := from + offset
+				from = start + len(form)
+				matches = append(matches, match{start: start, end: from, name: name})
 			}
 		}
 	}
-	return "", 0
+
+	slices.SortFunc(matches, func(a, b match) int {
+		return cmp.Or(cmp.Compare(a.start, b.start), cmp.Compare(b.end, a.end), cmp.Compare(a.name, b.name))
+	})
+	return matches
 }
