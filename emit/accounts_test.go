@@ -68,7 +68,7 @@ func (m erratic) respond(_ context.Context, b *Batch) Result {
 	case roll < 3, b.Deliveries[0].OrderKey == 1 && time.Since(m.began) < time.Minute:
 		return failure
 	case roll == 3:
-		return Result{Class: delivery.ClassTransient, Status: 429, RetryAfter: 2 * time.Second}
+		return Result{Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 2 * time.Second}
 	case roll == 4:
 		return Result{Class: delivery.ClassPermanent, Status: 400}
 	case roll == 5:

@@ -159,7 +159,7 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 		batch.firstFailed = out.At
 	}
 	p.run.memory.remember(batch, out, res.Body)
-	p.noteResponse(batch, time.Now(), res.Status, res.RetryAfter)
+	p.noteResponse(batch, time.Now(), res.Class, res.RetryAfter)
 
 	if p.cfg.atMostOnce() {
 		p.run.resolve(batch, delivery.Lost, out)

@@ -18,7 +18,7 @@ import (
 )
 
 func tooMany(retryAfter time.Duration) Result {
-	return Result{Status: 429, Class: delivery.ClassTransient, RetryAfter: retryAfter, Reason: "429"}
+	return Result{Status: 429, Class: delivery.ClassRateLimited, RetryAfter: retryAfter, Reason: "429"}
 }
 
 // defaultWebhook is an emitter with the defaults of a spec.

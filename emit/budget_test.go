@@ -43,7 +43,7 @@ func TestAPauseUnderAnEarlierOwnerCostsNoRetries(t *testing.T) {
 }
 
 func TestAFailedReplayCountsOnlyWithEvidenceAgainstItsBatch(t *testing.T) {
-	limited, asked := Result{Class: delivery.ClassTransient, Status: 429}, Result{Class: delivery.ClassTransient, Status: 500, RetryAfter: time.Second}
+	limited, asked := Result{Class: delivery.ClassRateLimited, Status: 429}, Result{Class: delivery.ClassTransient, Status: 500, RetryAfter: time.Second}
 	for name, c := range map[string]struct {
 		kind   target.Kind
 		res    Result

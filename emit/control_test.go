@@ -28,7 +28,7 @@ func withStuckKey(t *testing.T, test func(t *testing.T, w *harness, stop func() 
 		w.add(2, 1, 2)
 		w.add(1, 2)
 		w.control = NewControl()
-		w.deliver = result(Result{Class: delivery.ClassTransient, Status: 429, RetryAfter: 50 * time.Second, Reason: "slow\ndown", Body: foreign.Stored([]byte("body"))})
+		w.deliver = result(Result{Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 50 * time.Second, Reason: "slow\ndown", Body: foreign.Stored([]byte("body"))})
 		stop := w.start(cfg)
 		time.Sleep(time.Second)
 		test(t, w, stop)
@@ -54,7 +54,7 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 			require.Equal(t, c.seq <= 2, len(got.Failures) == 1 && got.Failures[0].Status == 429, "only the failed batch has failures: %v", c)
 		}
 		require.Equal(t, Outcome{
-			First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: w.began, Class: delivery.ClassTransient, Status: 429, Reason: "slow down",
+			First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: w.began, Class: delivery.ClassRateLimited, Status: 429, Reason: "slow down",
 			RetryAfter: 50 * time.Second, Head: w.batches[0].Deliveries[0].Position,
 		}, w.outcomes[0])
 		w.look(func(r *runner) {

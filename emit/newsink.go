@@ -2,10 +2,12 @@ package emit
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	"penstock/emit/file"
@@ -52,10 +54,12 @@ type SinkDeps struct {
 	Queue func(e spec.Emitter, sender Sender) Sink
 	// Postponer, if set, takes the replays of events that are not due.
 	Postponer Postponer
-	// TransformTurns, if set, gives the transforms of each channel one core between them. Its owners are channels.
+	// TransformTurns, if set, gives the transforms and webhook.classify of each channel one core between them. Its owners are channels.
 	TransformTurns *semaphore.Fair
 	// Trace, if set, wraps each new sink, so that its attempts get spans.
 	Trace func(s Sink, sender Sender, emitter string) Sink
+
+	forTest bool // set by Try
 }
 
 // PluginSinks opens the sinks of plugin emitters.
@@ -73,6 +77,19 @@ type Sender struct {
 func (d SinkDeps) For(ref delivery.EmitterRef, epoch uint64) SinkDeps {
 	d.Sender = Sender{ref, epoch}
 	return d
+}
+
+// takeTurn waits until an expression of the sender's channel may use the CPU.
+func (d SinkDeps) takeTurn(ctx context.Context) (end func(), err error) {
+	if d.TransformTurns == nil {
+		return func() {}, nil
+	}
+
+	channel := strconv.FormatUint(d.Sender.ChannelIndex, 10)
+	if err := d.TransformTurns.Acquire(ctx, channel); err != nil {
+		return nil, err
+	}
+	return func() { d.TransformTurns.Release(channel) }, nil
 }
 
 // NewSink creates the sink for an emitter, behind its transform. It does not connect to a webhook's destination.
@@ -94,8 +111,16 @@ func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		w := *e.Webhook
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
 		return webhook.New(webhook.Config{
-			Webhook: w, Network: deps.Network, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets,
-			RetryWindow: e.RetryWindow(deps.Scan).Duration(), Proxy: deps.Proxy, AWSNodeRole: deps.AWSNodeRole, BatchEvents: e.Batch.Events,
+			Webhook:      w,
+			Network:      deps.Network,
+			Proxy:        deps.Proxy,
+			Concurrency:  e.Concurrency,
+			BatchEvents:  e.Batch.Events,
+			TakeTurn:     deps.takeTurn,
+			QuoteSuccess: deps.forTest,
+			Secrets:      deps.Secrets,
+			RetryWindow:  e.RetryWindow(deps.Scan).Duration(),
+			AWSNodeRole:  deps.AWSNodeRole,
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
 		dir, err := deps.directoryOf(e)

@@ -81,7 +81,7 @@ func TestADeadLetterAndARetryUseTheResponseToTheirOwnEvent(t *testing.T) {
 			}
 			return Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
 				1: {Class: delivery.ClassPermanent, Status: 422},
-				2: {Class: delivery.ClassTransient, Status: 429, RetryAfter: 30 * time.Second},
+				2: {Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 30 * time.Second},
 			}}
 		}
 		w.add(2, 0)

@@ -107,7 +107,7 @@ func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
 	}
 	failed := now.Add(-max(0, p.cfg.Now().Sub(prior.LastFailed))) // a clock change must not lengthen the wait
 	batch.due = failed.Add(p.plan(batch, prior.Class, prior.RetryAfter).At.Sub(prior.LastFailed))
-	p.noteResponse(batch, failed, prior.Status, prior.RetryAfter)
+	p.noteResponse(batch, failed, prior.Class, prior.RetryAfter)
 }
 
 func (p *push) unblock(batch *trackedBatch, now time.Time) {

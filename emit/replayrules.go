@@ -99,13 +99,13 @@ func (b *replayBudget) charge(res Result) (v Verdict, next time.Time) {
 // countsFailure reports whether a failure counts. One during an outage or a rate limit is free for a limited time.
 func (b *replayBudget) countsFailure(res Result, now time.Time) bool {
 	patience := max(outageWait, time.Duration(b.cfg.Emitter.Retry.TTL))
-	if res.Status == http.StatusInternalServerError && res.RetryAfter == 0 {
+	if res.Status == http.StatusInternalServerError && !target.RateLimited(res.Class, res.RetryAfter) {
 		patience = errorWait
 	}
 	switch status := b.deps.Target.Status(); {
 	case b.rule.counts == always, target.Rejected(res.Class), now.Sub(b.firstFailed) >= patience:
 		return true
-	case target.RateLimited(res.Status, res.RetryAfter):
+	case target.RateLimited(res.Class, res.RetryAfter):
 		return false
 	case b.rule.counts == ifOthersJustArrived:
 		return status.WorkedSince(now.Add(-b.scan))

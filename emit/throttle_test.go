@@ -45,7 +45,7 @@ func TestADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 				if after {
 					lateRejected++
 				}
-				return Result{Status: 429, Class: delivery.ClassTransient, RetryAfter: time.Second}
+				return Result{Status: 429, Class: delivery.ClassRateLimited, RetryAfter: time.Second}
 			}
 			return Result{OK: true, Status: 200}
 		}

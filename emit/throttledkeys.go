@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"penstock/emit/target"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
@@ -31,8 +32,8 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 }
 
 // noteResponse throttles the key of the batch if its attempt at the given time was rate-limited.
-func (p *push) noteResponse(batch *trackedBatch, at time.Time, status int, retryAfter time.Duration) {
-	p.setLimited(batch, target.RateLimited(status, retryAfter))
+func (p *push) noteResponse(batch *trackedBatch, at time.Time, class delivery.Class, retryAfter time.Duration) {
+	p.setLimited(batch, target.RateLimited(class, retryAfter))
 	if !batch.pushed.limited || batch.key == 0 || len(p.chooser.throttled) >= p.cfg.MaxWaiting {
 		return
 	}

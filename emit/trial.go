@@ -49,6 +49,7 @@ type unleased struct{}
 func (unleased) Valid() bool { return true }
 
 func tryWebhook(ctx context.Context, e spec.Emitter, deps SinkDeps, test event.Event) Result {
+	deps.forTest = true
 	s, err := NewSink(e, deps)
 	if err != nil {
 		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}

@@ -54,10 +54,11 @@ func hunts() map[mutant.Name]hunt {
 	}
 }
 
-// hunted leaves out the bugs that only the simulator can find, because no workload here edits a transform or delays a webhook.
+// hunted leaves out the bugs that only the simulator can find, because no workload here edits a transform, delays a
+// webhook or classifies its responses.
 func hunted() []mutant.Name {
 	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool {
-		return name == mutant.TransformNoVerdict || name == mutant.DelaysForgotten
+		return name == mutant.TransformNoVerdict || name == mutant.DelaysForgotten || name == mutant.ClassifyIgnored
 	})
 }
 

@@ -22,6 +22,7 @@ import (
 // incident is a node with the emitter orders/billing, and a destination whose response the test chooses.
 type incident struct {
 	*running
+	url      string // of the destination
 	response atomic.Pointer[func(w http.ResponseWriter, eventType, id string)]
 	requests atomic.Int64
 	sent     int
@@ -41,8 +42,9 @@ func withChannel(t *testing.T, semantics, order string, test func(t *testing.T, 
 			in.requests.Add(1)
 			(*in.response.Load())(w, r.Header.Get("Ce-Type"), r.Header.Get("Ce-Id"))
 		}))
+		in.url = web.URL + "/secret-path"
 		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(
-			`{"semantics":%q,"order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, semantics, order, web.URL+"/secret-path"))
+			`{"semantics":%q,"order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, semantics, order, in.url))
 		test(t, in)
 	})
 }

@@ -117,7 +117,7 @@ type EmitterTest struct {
 	SignIn string `json:"sign_in,omitempty"`
 	Status int    `json:"status,omitempty"` // of the webhook's response
 	Detail string `json:"detail"`
-	// Response is the start of a webhook's response to a failed request. Only consumers see it.
+	// Response is the start of a webhook's response. Only consumers see it.
 	Response string   `json:"response,omitempty"`
 	EventID  string   `json:"event_id,omitempty"` // of the request to a webhook
 	Took     Duration `json:"took"`

@@ -40,6 +40,7 @@ channels:
           # path: '["orders", data.id]'  # example: segments that are appended to the url
           # header_from: {Idempotency-Key: event.id}  # example: headers from the event
           # fields: {/api_key: "${env:PENSTOCK_SECRET_KEY}"}  # example: a secret in the body; needs mode: plain
+          # classify: 'response.body.ok ? "success" : "permanent"'  # example: an API that reports failures inside a 200
           # scheme: github         # example: sign like GitHub, for an unchanged handler
           # deny_private: false    # true: do not connect to an address that is not public
         # types: [order.*]         # example: only these event types
@@ -50,7 +51,6 @@ channels:
         # late_after: 0s           # how long a due event may wait before the emitter is behind; 0s is 3m
         # accept_warnings: [no-match]  # example: a filter that rarely matches is no mistake
         # draining: false          # true: take no new events, deliver the rest, then leave
-        # classes: {"404": transient}  # example: retry after a 404
         # batch: {events: 1, bytes: 0, linger: 0s}  # raise events to send several per request
         # retry:
         #   ttl: 75h               # from the first failed attempt; then dead letter

@@ -131,9 +131,9 @@ func TestTheSchemasRejectATypo(t *testing.T) {
 		typos   map[string]string
 	}{
 		{
-			specfile.Schema(), fileWith("a", "{name: e, kind: webhook, classes: {404: transient}, batch: {bytes: 1MiB}, webhook: {url: u, timeout: 5s}}"),
+			specfile.Schema(), fileWith("a", "{name: e, kind: webhook, batch: {bytes: 1MiB}, webhook: {url: u, timeout: 5s}}"),
 			map[string]string{
-				"channels": "chanels", "timeout": "timout", "at-least-once": "at-least-one", "transient": "transent", "5s": "5", "1MiB": "1M",
+				"channels": "chanels", "timeout": "timout", "at-least-once": "at-least-one", "webhook,": "webhok,", "5s": "5", "1MiB": "1M",
 				"order: none,": "", "url: u,": "",
 			},
 		},

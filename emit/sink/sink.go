@@ -1,5 +1,5 @@
 // Package sink defines the interface that each kind of destination implements: make one attempt to deliver a
-// batch, and report the result. It also maps HTTP statuses to failure classes.
+// batch, and report the result.
 //
 // It does no I/O. Retries, ordering and outcomes belong to package emit.
 package sink
@@ -158,7 +158,7 @@ type Result struct {
 	RetryAfter time.Duration
 	// Reason is one human-readable line. Viewers read it, so it has only the node's own words and a code.
 	Reason string
-	// Body is the start of the other system's response to a failed attempt, at most BodyKept bytes. It is not replicated.
+	// Body is the start of the other system's response to a failed attempt or to a test, at most BodyKept bytes. It is not replicated.
 	Body foreign.Text
 	// Failures is set by a sink that responds for each event, if some failed. It holds them by sequence number, and the
 	// other events are delivered. OK is then false, and Class and Reason are those of one failure.

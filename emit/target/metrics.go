@@ -19,7 +19,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_attempts_total",
-			Help: "Attempts by result: delivered, transient, permanent, auth, poison, cut_off (interrupted, not counted as an attempt); for replays " +
+			Help: "Attempts by result: delivered, transient, rate-limited, permanent, auth, poison, cut_off (interrupted, not counted as an attempt); for replays " +
 				"and replay jobs replay_delivered, replay_failed.",
 		}, []string{"channel", "emitter", "outcome"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
@@ -57,7 +57,7 @@ func newMeter(cfg Config) meter {
 		m = NewMetrics(nil)
 	}
 	// Create the counters at zero, because Prometheus does not count a series' first value as an increase.
-	for _, outcome := range []string{"transient", "permanent", "auth", "poison", "cut_off"} {
+	for _, outcome := range []string{"transient", "rate-limited", "permanent", "auth", "poison", "cut_off"} {
 		m.attempts.WithLabelValues(channel, emitter, outcome)
 	}
 	return meter{

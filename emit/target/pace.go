@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// pacer finds the request rate that a destination accepts. Here 429 also stands for any other response with Retry-After.
+// pacer finds the request rate that a destination accepts. Here 429 stands for any response that is [RateLimited].
 //
 // A 429 starts a measurement. If a large share of the responses are 429s, the rate drops to just below
 // the accepted rate. Under a limit on the whole destination this ends the 429s, and the rate stays for

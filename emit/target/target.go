@@ -122,7 +122,8 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	default:
 		sent.Fate = Responded
 	}
-	if !sent.OK && (sent.Class == delivery.ClassNone || sent.Class > delivery.ClassPoison) {
+	unusableClass := sent.Class == delivery.ClassNone || sent.Class == delivery.ClassLease || !sent.Class.Known()
+	if !sent.OK && unusableClass {
 		sent.Class = delivery.ClassTransient
 	}
 	took := time.Since(began)

@@ -97,7 +97,7 @@ func TestRateLimitOnAReplayDelaysOnlyReplays(t *testing.T) {
 	for kind := range Kind(len(kinds)) {
 		synctest.Test(t, func(t *testing.T) {
 			g := New(nil, nil, Config{Emitter: emitter()})
-			require.True(t, try(g, kind, sink.Result{Class: delivery.ClassTransient, Status: 429, RetryAfter: 30 * time.Second}))
+			require.True(t, try(g, kind, sink.Result{Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 30 * time.Second}))
 			require.True(t, admit(g, First).Granted())
 			require.Equal(t, kind != Scheduled && kind != Job, admit(g, Job).Granted(), "kind %d", kind)
 			time.Sleep(30 * time.Second)

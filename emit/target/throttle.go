@@ -2,7 +2,6 @@ package target
 
 import (
 	"cmp"
-	"net/http"
 	"time"
 
 	"penstock/emit/sink"
@@ -155,7 +154,7 @@ func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
 // learn draws the conclusions from a response.
 func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 	kind := kinds[a.Kind]
-	limited := !res.OK && RateLimited(res.Status, res.RetryAfter)
+	limited := !res.OK && RateLimited(res.Class, res.RetryAfter)
 	if !res.OK {
 		t.lastFailure = delivery.Attempt{At: now, Class: res.Class, Status: res.Status, Reason: res.Reason, Body: res.Body}
 	}
@@ -242,8 +241,8 @@ func (t *throttle) pause(now time.Time, b *breaker) {
 }
 
 // RateLimited reports whether a failed attempt asks the sender to slow down.
-func RateLimited(status int, retryAfter time.Duration) bool {
-	return status == http.StatusTooManyRequests || retryAfter > 0
+func RateLimited(class delivery.Class, retryAfter time.Duration) bool {
+	return class == delivery.ClassRateLimited || retryAfter > 0
 }
 
 // Rejected reports whether a failure of this class is the destination's verdict on the events.

@@ -38,8 +38,8 @@ type credential struct {
 	secretsOnce sync.Once
 }
 
-// scrubber hides the credential. All attempts share it, because the issuer chooses how long a token is, and a scrubber
-// for a long one takes megabytes.
+// scrubber hides the credential. All attempts share it, because the issuer chooses how long a token is, and
+// encoding a long one in all its forms is costly.
 func (c *credential) scrubber() *foreign.Scrubber {
 	c.secretsOnce.Do(func() {
 		c.secrets.Add(redacted, c.token)

@@ -3,6 +3,7 @@ package webhook
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"penstock/emit/sink"
@@ -33,14 +34,15 @@ func (d dialer) forwardingProxy(*http.Request) (*url.URL, error) {
 }
 
 // forwarded corrects the result of a forwarded request, if its status is one with which proxies report their own
-// failures. Those say nothing about the events, so they must not make dead letters at once.
+// failures. Those say nothing about the events, so they must neither make dead letters at once nor count as delivered.
 func (p *Proxy) forwarded(result sink.Result) sink.Result {
 	switch status := result.Status; {
 	case status == http.StatusProxyAuthRequired:
 		return sink.Result{Class: delivery.ClassTransient, Reason: p.failed("responded with "+result.Reason, nil).Error()}
 	case status == http.StatusUnauthorized, status == http.StatusForbidden, status >= 500:
 		result.Reason += " (from the destination or the proxy " + p.address + ")"
-		if result.Class == delivery.ClassPermanent || result.Class == delivery.ClassPoison {
+		final := []delivery.Class{delivery.ClassNone, delivery.ClassPermanent, delivery.ClassPoison}
+		if slices.Contains(final, result.Class) {
 			result.Class = delivery.ClassTransient
 		}
 	}

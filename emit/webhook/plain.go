@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"time"
 
 	"penstock/emit/sink"
 	"penstock/event"
@@ -69,13 +70,12 @@ func appendDataArray(dst []byte, b *sink.Batch) []byte {
 // It stops at the first failure other than poison, so that no event overtakes another: even a rejected one is retried if
 // its key is parked. The requests share the timeout of one attempt, and the next attempt gets only the events that are left.
 func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
-	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errTimeout)
-	defer cancel()
+	deadline := time.Now().Add(s.timeout)
 	var failed sink.Result
 	sent := false
 	failures := map[uint64]sink.Failure{}
 	for i, d := range b.Deliveries {
-		result := s.send(ctx, single(b, i))
+		result := s.send(ctx, single(b, i), deadline)
 		sent = sent || !result.Unsent && !result.NotMade
 		if result.OK {
 			continue

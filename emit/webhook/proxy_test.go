@@ -126,7 +126,7 @@ func TestAResponseThatMayBeAForwardingProxysIsRetriedAndHidesItsPassword(t *test
 				return true
 			})
 			result := deliverOne(t, newSink(t, "http://hooks.example/", through(t, p.address), func(c *Config) {
-				c.Classes = map[string]string{"4xx": "permanent", "5xx": "permanent"}
+				c.Webhook.Classify = `"permanent"`
 			}))
 			require.Equal(t, want, result.Class, status)
 			require.Equal(t, want == delivery.ClassTransient, strings.Contains(result.Reason, "the proxy "+p.address), result.Reason)
@@ -183,7 +183,7 @@ func TestAFailureOfTheProxyIsTransientAndNamesIt(t *testing.T) {
 				address = newTestProxy(t, r, func(w http.ResponseWriter, r *http.Request) bool { c.fault(w, r); return true }).address
 			}
 			result := deliverOne(t, newSink(t, r.URL, through(t, address), withOwnHost, func(cfg *Config) {
-				cfg.Classes, cfg.Webhook.Timeout = map[string]string{"4xx": "permanent", "5xx": "permanent"}, spec.Duration(c.timeout)
+				cfg.Webhook.Classify, cfg.Webhook.Timeout = `"permanent"`, spec.Duration(c.timeout)
 			}))
 			require.Equal(t, sink.Result{Class: delivery.ClassTransient, Reason: result.Reason}, result)
 			require.True(t, strings.HasPrefix(result.Reason, "nothing was sent: the proxy "+address+" "), result.Reason)

@@ -62,13 +62,18 @@ func (t *target) scrub(text string) foreign.Text {
 		s.Add(redacted, password)
 		s.Add(redacted, strings.TrimPrefix(t.proxy.authorization, "Basic "))
 	}
+	t.addSecretsTo(&s)
+	return s.Scrub(text, sink.BodyKept)
+}
+
+// addSecretsTo adds the values of the spec's references, and the credential.
+func (t *target) addSecretsTo(s *foreign.Scrubber) {
 	if t.credential != nil {
 		s.Also = t.credential.scrubber()
 	}
 	for ref, value := range t.secrets {
 		s.Add(ref, value)
 	}
-	return s.Scrub(text, sink.BodyKept)
 }
 
 const redacted = "[redacted]"

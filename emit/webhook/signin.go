@@ -49,22 +49,12 @@ func (s *Sink) authorize(ctx context.Context, t target, req *http.Request) (_ ta
 }
 
 // withoutCredentials is the result of an attempt that could not read its secrets or sign in. The events are not at
-// fault, so the emitter's classes do not apply.
+// fault, so webhook.classify does not apply.
 func withoutCredentials(err error) sink.Result {
 	if vfs.NoDescriptor(err) {
 		return sink.NoDescriptor
 	}
 	return sink.Result{Class: delivery.ClassAuth, Reason: err.Error(), Body: foreign.In(err)}
-}
-
-// classOf returns the class of a failed response. If the destination rejects a credential that the sink has chosen,
-// the next attempt may have a better one, whatever the emitter's classes say.
-func (s *Sink) classOf(t *target, status int, head string) delivery.Class {
-	if s.signIn == nil || !s.signIn.rejects(status, head) {
-		return s.classes.Class(status)
-	}
-	s.credentials.drop(t.credential)
-	return delivery.ClassAuth
 }
 
 // expand replaces the references in each text, and notes their values for the scrubber.

@@ -62,7 +62,7 @@ func withOAuth2(tokenURL string) func(*Config) {
 	return func(c *Config) {
 		c.Secrets = secretValues{"${env:S}": clientSecret}
 		c.Webhook.OAuth2 = &spec.OAuth2{TokenURL: tokenURL, ClientID: "id", ClientSecret: "${env:S}"}
-		c.Classes = map[string]string{"3xx": "permanent", "4xx": "permanent", "5xx": "permanent"}
+		c.Webhook.Classify = `response.status in [200, 403] ? null : "permanent"`
 	}
 }
 
@@ -161,7 +161,7 @@ func TestA401DropsOnlyItsOwnTokenAndAtMostEveryTenSeconds(t *testing.T) {
 		r.sends(1)
 		first := r.credentials.latest()
 		r.api.respond(withJSON(401, ""))
-		require.Equal(t, delivery.ClassAuth, deliverOne(t, r.Sink).Class, "whatever the classes say")
+		require.Equal(t, delivery.ClassAuth, deliverOne(t, r.Sink).Class, "whatever the expression says")
 		r.sends(2)
 		r.sends(2)
 		time.Sleep(dropPause)
@@ -390,7 +390,7 @@ func TestALongTokenDoesNotMakeEachFailureCostly(t *testing.T) {
 		}
 		r := newOAuth2Rig(t, "")
 		r.server.respond(withJSON(200, fmt.Sprintf(`{"access_token":%q}`, token.String())))
-		r.api.respond(withJSON(422, "bad token "+token.String()[9000:9100]))
+		r.api.respond(withJSON(422, "bad token "+token.String()))
 		deliverOne(t, r.Sink)
 
 		var before, after runtime.MemStats

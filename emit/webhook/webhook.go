@@ -22,12 +22,13 @@
 //     covers exactly the bytes sent.
 //   - Redirects are never followed. With deny_private, only public addresses are dialled, also through a proxy.
 //   - A proxy's rejection is a transient failure without a status. It names the proxy, but not its credentials.
-//   - A 2xx status is a success, even if reading the response body fails.
+//   - Without webhook.classify, a 2xx status is a success, even if reading the response body fails. If the expression fails, or
+//     needs a body that could not be read in full, the response is never a success.
 //   - A failure reason never contains the URL, a secret or text from the response. The kept part of the response
 //     has no secret of the emitter.
 //   - Requests to a token server or to STS follow the same rules. If one fails, the attempt has the class auth.
 //   - Each attempt uses at most one connection at a time to the destination. It reads up to 64 KiB of a
-//     response and keeps 1 KiB.
+//     response, or 256 KiB for webhook.classify, and keeps 1 KiB.
 //   - Bytes behind a response are dropped, and fail no later attempt.
 //   - Host names are resolved again at least once a minute, and after repeated failures.
 //
@@ -51,7 +52,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/filter"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 	"penstock/internal/vnet"
@@ -68,8 +69,10 @@ type Config struct {
 	Concurrency int
 	// BatchEvents is the emitter's batch.events. Above 1, every body in plain mode is an array.
 	BatchEvents int
-	// Classes are the emitter's overrides.
-	Classes map[string]string
+	// TakeTurn, if set, waits until webhook.classify may use the CPU. The sink calls end after the evaluation.
+	TakeTurn func(context.Context) (end func(), err error)
+	// QuoteSuccess makes the result of a success have the start of the response too, for a test.
+	QuoteSuccess bool
 	// Secrets is required if Webhook has references. Every attempt reads them again.
 	Secrets Secrets
 	// RetryWindow tells the receiver how long to remember ids. It is sent in whole seconds.
@@ -84,19 +87,18 @@ type Sink struct {
 	batches bool // the emitter may close batches of several events
 	secrets Secrets
 	timeout time.Duration
-	classes *sink.Classifier
 	pool    *pool
 	window  []string // the value of HeaderRetryWindow, shared by all requests
+
+	classifier   *filter.Classifier // nil without webhook.classify
+	takeTurn     func(context.Context) (end func(), err error)
+	quoteSuccess bool
 
 	signIn      signIn // nil without oauth2 or aws
 	credentials credentialCache
 }
 
-const (
-	drainedBytes   = 64 << 10
-	drainTime      = time.Second // for the body of a response whose status is known
-	defaultTimeout = 15 * time.Second
-)
+const defaultTimeout = 15 * time.Second
 
 // New validates cfg. It does not connect to the destination or read any secret.
 func New(cfg Config) (*Sink, error) {
@@ -104,14 +106,22 @@ func New(cfg Config) (*Sink, error) {
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, errors.New("webhook: url must be absolute, with http or https")
 	}
-	classes, err := sink.NewClassifier(cfg.Classes)
-	if err != nil {
-		return nil, fmt.Errorf("webhook: %w", err)
-	}
 	if len(cfg.Webhook.Secrets) > 2 {
 		return nil, errors.New("webhook: at most two secrets")
 	}
-	s := &Sink{spec: cfg.Webhook, secrets: cfg.Secrets, timeout: cfg.Webhook.Timeout.Duration(), classes: classes}
+
+	s := &Sink{
+		spec:         cfg.Webhook,
+		secrets:      cfg.Secrets,
+		timeout:      cfg.Webhook.Timeout.Duration(),
+		takeTurn:     cfg.TakeTurn,
+		quoteSuccess: cfg.QuoteSuccess,
+	}
+	if cfg.Webhook.Classify != "" {
+		if s.classifier, err = filter.CompileClassifier(cfg.Webhook.Classify); err != nil {
+			return nil, fmt.Errorf("webhook: classify: %w", err)
+		}
+	}
 	s.batches = cfg.BatchEvents > 1
 	s.window = []string{strconv.FormatInt(int64(cfg.RetryWindow/time.Second), 10)}
 	if s.timeout <= 0 {
@@ -131,7 +141,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	if b.Several() && s.needsSingleEvents() {
 		return s.deliverEach(ctx, b)
 	}
-	return s.send(ctx, b)
+	return s.send(ctx, b, time.Now().Add(s.timeout))
 }
 
 // needsSingleEvents includes plain mode without batches, where nothing would tell the destination that an array is a batch.
@@ -139,9 +149,9 @@ func (s *Sink) needsSingleEvents() bool {
 	return s.spec.SingleEventKey() != "" || s.spec.SendsPlainData() && !s.batches
 }
 
-// send makes one request.
-func (s *Sink) send(ctx context.Context, b *sink.Batch) sink.Result {
-	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errTimeout)
+// send makes one request, whose response must arrive by the deadline.
+func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Time) sink.Result {
+	ctx, cancel := context.WithDeadlineCause(attemptCtx, deadline, errTimeout)
 	defer cancel()
 	t, err := s.resolve(ctx)
 	if err != nil {
@@ -167,19 +177,7 @@ func (s *Sink) send(ctx context.Context, b *sink.Batch) sink.Result {
 		}
 		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err), Body: t.scrub(tlsFault(err))}
 	}
-	head := readHead(resp, cancel)
-	if resp.StatusCode >= 200 && resp.StatusCode < 300 {
-		return sink.Result{OK: true, Status: resp.StatusCode}
-	}
-	result := sink.Result{
-		Status: resp.StatusCode, Class: s.classOf(&t, resp.StatusCode, head), Body: t.scrub(head),
-		RetryAfter: parseRetryAfter(resp.Header, time.Now()),
-		Reason:     statusReason(resp.StatusCode),
-	}
-	if d := s.pool.dialer; d.forwards {
-		return d.proxy.forwarded(result)
-	}
-	return result
+	return s.judge(attemptCtx, &t, s.readResponse(resp, cancel))
 }
 
 // Close closes idle connections, and ends a request for a token.
@@ -190,35 +188,6 @@ func (s *Sink) Close() error {
 }
 
 var errTimeout = errors.New("timeout")
-
-// readHead returns the start of the response body. It drains the rest, within limits of size and time, so
-// that the connection can be reused. It ignores errors, because the status alone decides the outcome.
-func readHead(resp *http.Response, cancel context.CancelFunc) string {
-	body := resp.Body
-	if resp.ContentLength == 0 {
-		_ = body.Close()
-		return ""
-	}
-	timer := time.AfterFunc(drainTime, cancel)
-	defer timer.Stop()
-	var head strings.Builder
-	limited := io.LimitReader(body, drainedBytes)
-	_, _ = io.CopyN(&head, limited, sink.BodyKept+foreign.Lookahead)
-	_, _ = io.Copy(io.Discard, limited)
-	_ = body.Close()
-	return head.String()
-}
-
-func statusReason(status int) string {
-	text := strconv.Itoa(status)
-	if name := http.StatusText(status); name != "" {
-		text += " " + name
-	}
-	if status >= 300 && status < 400 {
-		text += " (redirects are not followed)"
-	}
-	return text
-}
 
 // networkReason describes a failed request. Viewers can read the reason but must not see payloads. So only
 // known kinds of errors keep their text: net/http quotes malformed responses, which may echo the request.

@@ -184,10 +184,10 @@ func TestEveryAttemptHasItsOwnTimestampAndTheSameID(t *testing.T) {
 
 func TestStatusesBecomeClasses(t *testing.T) {
 	r := newReceiver(t)
-	s := newSink(t, r.URL, func(c *Config) { c.Classes = map[string]string{"418": "transient"} })
+	s := newSink(t, r.URL, func(c *Config) { c.Webhook.Classify = `response.status == 418 ? "transient" : null` })
 	for status, want := range map[int]delivery.Class{
 		400: delivery.ClassPermanent, 401: delivery.ClassAuth, 403: delivery.ClassAuth, 404: delivery.ClassPermanent, 408: delivery.ClassTransient, 410: delivery.ClassPermanent,
-		413: delivery.ClassPermanent, 418: delivery.ClassTransient, 425: delivery.ClassTransient, 429: delivery.ClassTransient, 500: delivery.ClassTransient, 503: delivery.ClassTransient,
+		413: delivery.ClassPermanent, 418: delivery.ClassTransient, 425: delivery.ClassTransient, 429: delivery.ClassRateLimited, 500: delivery.ClassTransient, 503: delivery.ClassTransient,
 		599: delivery.ClassTransient, 300: delivery.ClassPermanent, 304: delivery.ClassPermanent,
 	} {
 		r.response = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
@@ -439,7 +439,7 @@ func TestBadConfigurationIsRejected(t *testing.T) {
 	for _, cfg := range []Config{
 		{}, {Webhook: spec.Webhook{URL: "/path"}}, {Webhook: spec.Webhook{URL: "ftp://x/"}}, {Webhook: spec.Webhook{URL: "http://\x00"}},
 		{Webhook: spec.Webhook{URL: "http://x/", Secrets: []string{"a", "b", "c"}}},
-		{Webhook: spec.Webhook{URL: "http://x/"}, Classes: map[string]string{"2xx": "auth"}},
+		{Webhook: spec.Webhook{URL: "http://x/", Classify: `"sometimes"`}},
 	} {
 		_, err := New(cfg)
 		require.Error(t, err)

@@ -146,7 +146,7 @@ func readOutcome(r *wire.Reader) Outcome {
 	}
 	o.Attempts = r.Uint32()
 	o.At = int64(r.Word())
-	if o.Class = delivery.Class(r.Byte()); o.Class > delivery.ClassLease {
+	if o.Class = delivery.Class(r.Byte()); !o.Class.Known() {
 		r.Fail("outcome class %d", o.Class)
 	}
 	status := r.Uint32()

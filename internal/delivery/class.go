@@ -20,15 +20,26 @@ const (
 	ClassPoison Class = 4
 	// ClassLease: a worker of a queue has received the event. That counts as a failure until the worker acknowledges it.
 	ClassLease Class = 5
+	// ClassRateLimited: the destination asks for fewer requests. It is retried like ClassTransient, and slows the emitter down.
+	ClassRateLimited Class = 6
 )
 
 var classes = [...]string{
-	ClassNone: "", ClassTransient: "transient", ClassPermanent: "permanent", ClassAuth: "auth", ClassPoison: "poison", ClassLease: "lease",
+	ClassNone:        "",
+	ClassTransient:   "transient",
+	ClassPermanent:   "permanent",
+	ClassAuth:        "auth",
+	ClassPoison:      "poison",
+	ClassLease:       "lease",
+	ClassRateLimited: "rate-limited",
 }
+
+// Known reports whether c is one of the constants above.
+func (c Class) Known() bool { return int(c) < len(classes) }
 
 // String returns the name used in specs, metrics and responses, or "" for ClassNone.
 func (c Class) String() string {
-	if int(c) < len(classes) {
+	if c.Known() {
 		return classes[c]
 	}
 	return "unknown"
@@ -41,5 +52,5 @@ func ParseClass(s string) (Class, error) {
 			return Class(c), nil
 		}
 	}
-	return ClassNone, fmt.Errorf("class %q: want transient, permanent, auth, poison or lease", s)
+	return ClassNone, fmt.Errorf("class %q: want transient, rate-limited, permanent, auth, poison or lease", s)
 }

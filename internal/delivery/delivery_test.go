@@ -11,10 +11,10 @@ func TestNumbersNeverChange(t *testing.T) {
 	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "filtered", "moved", "unknown"} {
 		require.Equal(t, name, Kind(i).String())
 	}
-	for i, name := range []string{"", "transient", "permanent", "auth", "poison", "lease", "unknown"} {
+	for i, name := range []string{"", "transient", "permanent", "auth", "poison", "lease", "rate-limited", "unknown"} {
 		require.Equal(t, name, Class(i).String())
 		got, err := ParseClass(name)
-		require.Equal(t, i > 0 && i < 6, err == nil, name)
+		require.Equal(t, i > 0 && i < 7, err == nil, name)
 		if err == nil {
 			require.EqualValues(t, i, got)
 		}

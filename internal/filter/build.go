@@ -18,11 +18,12 @@ type Shape uint8
 
 // The shapes.
 const (
-	AnyValue Shape = iota
-	Text           // a string, a number or a bool
-	TextList       // a list of these
-	Time           // a timestamp, a string in RFC 3339, or null
-	verdict        // of a filter
+	AnyValue      Shape = iota
+	Text                // a string, a number or a bool
+	TextList            // a list of these
+	Time                // a timestamp, a string in RFC 3339, or null
+	verdict             // of a filter
+	responseClass       // the name of a class, or null; such an expression reads a response instead of an event
 )
 
 // check returns an error if an expression of this static kind can never have the shape.
@@ -37,6 +38,8 @@ func (s Shape) check(kind types.Kind) error {
 		want = "a list of strings"
 	case s == Time && !mayBe(kind, text) && kind != types.TimestampKind && kind != types.NullTypeKind:
 		want = "a timestamp"
+	case s == responseClass && !mayBe(kind, text) && kind != types.NullTypeKind:
+		want = `a class, such as "success"`
 	case s == AnyValue && kind == types.TypeKind:
 		want = "a value that JSON has"
 	default:

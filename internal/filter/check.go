@@ -62,6 +62,7 @@ var errMessage = errors.New("an expression cannot build a message")
 // operands. It also turns a name with dots, such as event.type, into one identifier.
 type checker struct {
 	*syntax
+	shape Shape
 	scope []loopVariable // of the enclosing loops, outermost first
 	err   error          // the first one
 }
@@ -73,8 +74,11 @@ type loopVariable struct {
 
 // check returns the first mistake, with its position. If it returns nil, every call has the right number of operands.
 func check(s *syntax, shape Shape) error {
-	c := &checker{syntax: s}
+	c := &checker{syntax: s, shape: shape}
 	result := c.typeOf(s.tree.Expr())
+	if shape == responseClass && c.err == nil {
+		c.checkClasses(s.tree.Expr())
+	}
 	if c.err != nil {
 		return c.err
 	}
@@ -155,10 +159,13 @@ func (c *checker) lookUp(name string) (_ staticType, found bool) {
 	}
 	name = strings.TrimPrefix(name, ".")
 	switch {
-	case attributes[name] != nil:
-		return scalar(types.StringKind), true
 	case typeNames[name] != nil:
 		return scalar(types.TypeKind), true
+	case c.shape == responseClass:
+		t, found := responseVariables[name]
+		return t, found
+	case attributes[name] != nil:
+		return scalar(types.StringKind), true
 	case name == varExtensions:
 		return staticType{kind: types.MapKind, item: types.StringKind}, true
 	}
@@ -167,6 +174,9 @@ func (c *checker) lookUp(name string) (_ staticType, found bool) {
 
 func (c *checker) identifier(e ast.Expr) staticType {
 	t, found := c.lookUp(e.AsIdent())
+	if !found && c.shape == responseClass {
+		return c.fail(e, fmt.Errorf("unknown name %s; this expression reads %s, %s and %s", e.AsIdent(), varStatus, varHeaders, varBody))
+	}
 	if !found {
 		return c.fail(e, fmt.Errorf("unknown name %s; an expression reads data and attributes such as event.type", e.AsIdent()))
 	}

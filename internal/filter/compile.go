@@ -19,8 +19,9 @@ type node func(*run) (any, error)
 type run struct {
 	missing string // the name of the last field that was missing or null
 	meter
-	in    *Input
-	items []any // the current item of each enclosing loop, outermost first
+	in       *Input
+	response *responseInput // only for the shape responseClass
+	items    []any          // the current item of each enclosing loop, outermost first
 	// removed collects the paths for which without has removed something, unless it is nil.
 	removed map[string]bool
 }
@@ -33,6 +34,7 @@ type compiler struct {
 	loops        []string // the variables of the enclosing loops, outermost first
 	literals     meter    // the cost of the numbers in the text
 	patternsCost int      // see maxPatternsCost
+	readsBody    bool     // of a response
 	err          error    // the first one
 }
 
@@ -42,6 +44,7 @@ type program struct {
 	position     string // of the root
 	patternsCost int
 	removedPaths []string
+	readsBody    bool
 }
 
 // compile returns the patternsCost even with an error.
@@ -62,6 +65,7 @@ func compile(text string, shape Shape) (p program, _ error) {
 	p.position = s.position(s.tree.Expr())
 	p.patternsCost = min(c.patternsCost, maxPatternsCost)
 	p.removedPaths = c.removedPaths
+	p.readsBody = c.readsBody
 	return p, c.err
 }
 
@@ -305,6 +309,9 @@ func (c *compiler) variable(e ast.Expr) node {
 		return func(r *run) (any, error) { return get(&r.in.event), nil }
 	case t != nil:
 		return func(*run) (any, error) { return t, nil }
+	case c.shape == responseClass:
+		c.readsBody = c.readsBody || name == varBody
+		return func(r *run) (any, error) { return r.response.variable(name) }
 	case name == varExtensions:
 		return func(r *run) (any, error) { return r.in.extensionMap(), nil }
 	}

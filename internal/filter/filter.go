@@ -1,7 +1,8 @@
 // Package filter decides whether an emitter wants an event, by its types and its expression in the Common Expression
-// Language (https://cel.dev). A [Transform] builds what an emitter sends, from expressions of the same language.
+// Language (https://cel.dev). A [Transform] builds what an emitter sends, from expressions of the same language, and a
+// [Classifier] judges the response.
 //
-// An expression sees the event only: no clock, no environment and no other event. The CEL library parses it
+// An expression sees only its event or its response: no clock, no environment and no other event. The CEL library parses it
 // (parse.go). This package checks it (check.go) and evaluates it (decisions 0032 and 0049). Numbers are exact.
 //
 // Every consumer can send an expression in a search, so nothing here is unbounded. Compiling visits each part of the
@@ -90,6 +91,9 @@ func Validate(c *spec.Channel) error {
 		parts := partsOf(e.Transformation())
 		if e.Filter != "" {
 			parts = slices.Insert(parts, 0, part{key: "filter", text: e.Filter, shape: verdict})
+		}
+		if e.Webhook != nil && e.Webhook.Classify != "" {
+			parts = append(parts, part{key: "webhook.classify", text: e.Webhook.Classify, shape: responseClass})
 		}
 		for _, p := range parts {
 			compiled, err := compile(p.text, p.shape)

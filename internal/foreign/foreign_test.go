@@ -36,7 +36,7 @@ func TestNoFormOfASecretSurvives(t *testing.T) {
 }
 
 func TestAGuessIsHiddenOnlyIfItIsTheWholeSecret(t *testing.T) {
-	for _, secret := range []string{"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "first:second-half", "two words-of-it", "dXNlcjpwYXNzd29yZA=="} {
+	for _, secret := range []string{"MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "first:second-half", "two words-of-it", "dXNlcjpwYXNzd29yZA=="} {
 		var s Scrubber
 		s.Add("[key]", secret)
 

@@ -55,6 +55,10 @@ func credentialsIn(secret string) []string {
 		return credentialsInURL(u)
 	}
 
+	if key, ok := strings.CutPrefix(secret, "whsec_"); ok { // the prefix of Standard Webhooks
+		return []string{secret, key}
+	}
+
 	scheme, token, _ := strings.Cut(secret, " ")
 	switch strings.ToLower(scheme) {
 	case "bearer", "token":
@@ -148,6 +152,9 @@ func (s *Scrubber) Scrub(raw string, limit int) Text {
 
 // Replace returns all of text without the secrets. Use Scrub for text that is kept or shown.
 func (s *Scrubber) Replace(text string) string {
+	if len(text) < shortest {
+		return text
+	}
 	return s.replace(text, len(text))
 }
 

@@ -28,6 +28,7 @@ const (
 	ReplayReusesCopyID   Name = "replay-reuses-copy-id"   // queue: the copy of a second replay is taken for that of the first (DESIGN 4.27)
 	TransformNoVerdict   Name = "transform-no-verdict"    // routing, emit: an attempt leaves out the events for which the transform fails (I6)
 	DelaysForgotten      Name = "delays-forgotten"        // emit: the next owner sends delayed events at once (P15)
+	ClassifyIgnored      Name = "classify-ignored"        // webhook: a failure inside a 200 counts as delivered (decision 0070)
 )
 
 // All lists every planted bug.
@@ -37,6 +38,6 @@ func All() []Name {
 		EmitOldEpoch, LabelAtFloor, NoBaseRecord, WipedNodeKeepsID, VoteNotPersisted,
 		GroupOutOfOrder, GroupOpensEarly,
 		CommitBeforeOwnFsync, WallClockLeads, AckBeforeCommit, LeasesForgotten, RedriveKeepsDedupID, ReplayReusesCopyID,
-		TransformNoVerdict, DelaysForgotten,
+		TransformNoVerdict, DelaysForgotten, ClassifyIgnored,
 	}
 }

@@ -2,7 +2,6 @@ package spec
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -161,9 +160,6 @@ func (c *Channel) normalize() {
 			orElse(&e.Queue.Body, BodyEvent)
 		}
 		e.AcceptWarnings = orNil(e.AcceptWarnings)
-		if len(e.Classes) == 0 {
-			e.Classes = nil
-		}
 		if w := e.Webhook; w != nil {
 			w.OAuth2 = w.OAuth2.normalized()
 			w.Secrets = orNil(w.Secrets)
@@ -230,7 +226,6 @@ func (c *Channel) clone() Channel {
 	out.Emitters = slices.Clone(c.Emitters)
 	for i := range out.Emitters {
 		e := &out.Emitters[i]
-		e.Classes = maps.Clone(e.Classes)
 		if e.Plugin != nil {
 			e.Plugin = new(*e.Plugin)
 		}

@@ -80,27 +80,26 @@ type Retention struct {
 
 // Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout, Plugin and Queue is set.
 type Emitter struct {
-	Name         string            `json:"name" yaml:"name"`
-	Kind         string            `json:"kind" yaml:"kind"`                       // webhook | file | stdout | plugin | queue
-	Start        string            `json:"start" yaml:"start"`                     // latest | earliest | an index
-	Types        []string          `json:"types,omitempty" yaml:"types"`           // exact, or a prefix such as order.*
-	Filter       string            `json:"filter,omitempty" yaml:"filter"`         // a CEL expression
-	Transform    string            `json:"transform,omitempty" yaml:"transform"`   // a CEL expression for the data that is delivered
-	Delay        Duration          `json:"delay,omitempty" yaml:"delay"`           // after the commit; at most 720h
-	DeliverAt    string            `json:"deliver_at,omitempty" yaml:"deliver_at"` // a CEL expression for the time at which an event is due
-	Draining     bool              `json:"draining,omitempty" yaml:"draining"`     // takes no new events, and is removed when done
-	IdempotentBy string            `json:"idempotent_by" yaml:"idempotent_by"`
-	Batch        Batch             `json:"batch" yaml:"batch"`
-	Retry        Retry             `json:"retry" yaml:"retry"`
-	DeadLetter   DeadLetter        `json:"dead_letter" yaml:"dead_letter"`
-	Classes      map[string]string `json:"classes,omitempty" yaml:"classes"` // status or range ("404", "5xx") -> transient|permanent|auth|poison
-	Concurrency  int               `json:"concurrency" yaml:"concurrency"`   // attempts in flight, 1..1024, default 16
-	Rate         Rate              `json:"rate,omitzero" yaml:"rate,omitempty"`
-	Webhook      *Webhook          `json:"webhook,omitempty" yaml:"webhook"`
-	File         *File             `json:"file,omitempty" yaml:"file"`
-	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`
-	Plugin       *Plugin           `json:"plugin,omitempty" yaml:"plugin"`
-	Queue        *Queue            `json:"queue,omitempty" yaml:"queue"`
+	Name         string     `json:"name" yaml:"name"`
+	Kind         string     `json:"kind" yaml:"kind"`                       // webhook | file | stdout | plugin | queue
+	Start        string     `json:"start" yaml:"start"`                     // latest | earliest | an index
+	Types        []string   `json:"types,omitempty" yaml:"types"`           // exact, or a prefix such as order.*
+	Filter       string     `json:"filter,omitempty" yaml:"filter"`         // a CEL expression
+	Transform    string     `json:"transform,omitempty" yaml:"transform"`   // a CEL expression for the data that is delivered
+	Delay        Duration   `json:"delay,omitempty" yaml:"delay"`           // after the commit; at most 720h
+	DeliverAt    string     `json:"deliver_at,omitempty" yaml:"deliver_at"` // a CEL expression for the time at which an event is due
+	Draining     bool       `json:"draining,omitempty" yaml:"draining"`     // takes no new events, and is removed when done
+	IdempotentBy string     `json:"idempotent_by" yaml:"idempotent_by"`
+	Batch        Batch      `json:"batch" yaml:"batch"`
+	Retry        Retry      `json:"retry" yaml:"retry"`
+	DeadLetter   DeadLetter `json:"dead_letter" yaml:"dead_letter"`
+	Concurrency  int        `json:"concurrency" yaml:"concurrency"` // attempts in flight, 1..1024, default 16
+	Rate         Rate       `json:"rate,omitzero" yaml:"rate,omitempty"`
+	Webhook      *Webhook   `json:"webhook,omitempty" yaml:"webhook"`
+	File         *File      `json:"file,omitempty" yaml:"file"`
+	Stdout       *Stdout    `json:"stdout,omitempty" yaml:"stdout"`
+	Plugin       *Plugin    `json:"plugin,omitempty" yaml:"plugin"`
+	Queue        *Queue     `json:"queue,omitempty" yaml:"queue"`
 
 	// These affect only findings and warnings. LateAfter stays zero if it is not set: see LateLimit.
 	LateAfter      Duration `json:"late_after,omitempty" yaml:"late_after"`
@@ -155,6 +154,8 @@ type Webhook struct {
 	Method string `json:"method,omitempty" yaml:"method"`
 	// Fields holds strings to put into the body, by JSON Pointer. They may contain references.
 	Fields map[string]string `json:"fields,omitempty" yaml:"fields"`
+	// Classify is an expression that gives the class of a response. Empty means that the status alone decides.
+	Classify string `json:"classify,omitempty" yaml:"classify"`
 	// Scheme is how requests are signed. Empty means SchemeStandard. HMAC describes the scheme hmac.
 	Scheme string `json:"scheme,omitempty" yaml:"scheme"`
 	HMAC   HMAC   `json:"hmac,omitzero" yaml:"hmac"`

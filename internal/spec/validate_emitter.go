@@ -35,16 +35,7 @@ func (e *Emitter) validate(p *problems, path string) {
 		p.add(path+".retry", "ttl and max_attempts are both 0, which would retry forever; limit one of them")
 	}
 	e.Retry.validate(p, path+".retry")
-	for _, status := range sortedKeys(e.Classes) {
-		if !classKey.MatchString(status) {
-			p.add(path+".classes", "%q is not a status such as 404 or a range such as 5xx (3xx to 5xx)", status)
-		}
-		p.oneOf(path+".classes["+status+"]", e.Classes[status], "transient", "permanent", "auth", "poison")
-	}
 }
-
-// classKey matches an unsuccessful HTTP status, or a range of them.
-var classKey = regexp.MustCompile(`^[345](xx|[0-9][0-9])$`)
 
 func (e *Emitter) validateKind(p *problems, path string) {
 	names := kindNames()
@@ -69,14 +60,14 @@ func (e *Emitter) validateKind(p *problems, path string) {
 	case k.validate != nil:
 		k.validate(e, p, path)
 	}
-	if e.Kind != KindWebhook && len(e.Classes) > 0 {
-		p.add(path+".classes", "is set, but only a webhook responds with a status")
-	}
 }
 
 func (e *Emitter) validateWebhook(p *problems, path string) {
 	e.Webhook.validate(p, path+".webhook")
 	e.validateRequest(p, path)
+	if size := len(e.Webhook.Classify); size > MaxFilterBytes {
+		p.add(path+".webhook.classify", "%d bytes, more than %d", size, MaxFilterBytes)
+	}
 }
 
 func (e *Emitter) validateFile(p *problems, path string) {

@@ -45,10 +45,7 @@ func TestTheSchemaHasTheEnumsOfTheValidation(t *testing.T) {
 		func(*spec.Channel) {},
 		func(c *spec.Channel) { c.Emitters[0].Kind = spec.KindQueue },
 		func(c *spec.Channel) { c.Inbound.Scheme = "hmac" },
-		func(c *spec.Channel) {
-			c.Emitters[0].Kind = spec.KindWebhook
-			c.Emitters[0].Classes = map[string]string{"404": "?"}
-		},
+		func(c *spec.Channel) { c.Emitters[0].Kind = spec.KindWebhook },
 	} {
 		var c spec.Channel
 		spoil(reflect.ValueOf(&c).Elem())

@@ -36,6 +36,7 @@ type emitter struct {
 	Budget             check.Budget
 	Joins, Limited     bool // Limited gives it a rate
 	Structured         bool // webhook.mode
+	FailsInBody        bool // its destination always responds with 200, and reports failures in the body
 	Transform          check.Transform
 	check.Timing
 	selection
@@ -95,6 +96,7 @@ func (c channel) drawEmitter(d dice, name string) emitter {
 	}
 	e.Joins = e.Kind == "plugin" && d.oneIn(2)
 	e.Structured = e.Kind == "webhook" && e.Concurrency == 4
+	e.FailsInBody = e.Kind == "webhook" && d.oneIn(3)
 	if c.Order == "total" {
 		e.Concurrency = 1
 	}
@@ -151,6 +153,7 @@ func (c channel) String() string {
 	for _, e := range c.Emitters {
 		text += fmt.Sprintf("  %s: %s, batch %d, concurrency %d, retries for %s, types %v, tenants %v, transform %v%s\n", e.Name, e.Kind, e.Batch, e.Concurrency,
 			[]string{"four attempts", "days", "seconds"}[e.Budget], e.Types, e.Tenants, e.Transform, flags(", joins", e.Joins, ", rate", e.Limited, ", structured", e.Structured,
+				", fails in the body", e.FailsInBody,
 				fmt.Sprintf(", due %v", e.Timing), e.Delays()))
 	}
 	return text
@@ -196,10 +199,7 @@ func (e emitter) spec() object {
 	s := object{"name": e.Name, "kind": e.Kind, "concurrency": e.Concurrency, "draining": e.Draining, "batch": object{"events": e.Batch, "linger": e.linger().String()}}
 	switch e.Kind {
 	case "webhook":
-		s["webhook"], s["classes"] = object{"url": "http://" + destinationAddr + "/d/" + e.Name, "timeout": attemptTimeout.String()}, object{"422": "poison"}
-		if e.Structured {
-			s["webhook"].(object)["mode"] = "structured"
-		}
+		s["webhook"] = e.webhookSpec()
 	case "plugin":
 		s["plugin"] = object{"name": "sim", "timeout": attemptTimeout.String(), "config": object{"joins": e.Joins}}
 		s["retry"] = object{"ttl": "75h"}
@@ -226,6 +226,26 @@ func (e emitter) spec() object {
 		s["filter"] = fmt.Sprintf(`data.amount > 0 ? data.tenant in ["%s"] : false`, strings.Join(e.Tenants, `", "`))
 	}
 	return s
+}
+
+// These expressions give the same classes, one from the status and the other from the code in the body.
+const (
+	classifyByStatus = `response.status == 422 ? "poison" : null`
+	classifyByBody   = `response.body.ok ? "success" :
+		{400: "permanent", 422: "poison", 429: "rate-limited"}[?response.body.code].orValue("transient")`
+)
+
+func (e emitter) webhookSpec() object {
+	url := "http://" + destinationAddr + "/d/" + e.Name
+	webhook := object{"url": url, "timeout": attemptTimeout.String(), "classify": classifyByStatus}
+	if e.FailsInBody {
+		webhook["url"] = url + "?" + failsInBodyParameter
+		webhook["classify"] = classifyByBody
+	}
+	if e.Structured {
+		webhook["mode"] = "structured"
+	}
+	return webhook
 }
 
 func (e emitter) linger() time.Duration {

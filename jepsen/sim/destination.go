@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -21,6 +22,10 @@ import (
 )
 
 const destinationAddr = "127.0.0.99:80"
+
+// failsInBodyParameter makes a destination respond with 200 and put its real status into the body, as Slack's Web API does.
+// The checkers see the real status.
+const failsInBodyParameter = "fails-in-body"
 
 var destinationFaults = []kind{
 	{name: "outage", targets: withDestination, do: outage(reaction{status: http.StatusServiceUnavailable}, reaction{})},
@@ -177,6 +182,13 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	if worst.retryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(worst.retryAfter.Seconds())))
+	}
+	if req.URL.Query().Has(failsInBodyParameter) {
+		if worst.status != http.StatusOK {
+			d.run.reach(failedInBody)
+		}
+		fmt.Fprintf(w, `{"ok": %t, "code": %d}`, worst.status == http.StatusOK, worst.status)
+		return
 	}
 	w.WriteHeader(worst.status)
 }

@@ -19,6 +19,7 @@ const (
 	ownerChangedDuringJob = "an emitter changed its owner during a job"
 	scheduleDelivered     = "the schedule delivered a dead letter after an outage"
 	floodRejected         = "a channel had its quota of the dead letters"
+	failedInBody          = "a destination reported a failure inside a 200"
 	momentRestored        = "a moment was restored from the bucket of the backup"
 	backupHadGap          = "the continuous backup began a new chain"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
@@ -111,7 +112,7 @@ func receivedAGroup(in check.Input) bool {
 }
 
 func rareStates() []string {
-	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRejected, installedWithCarried, momentRestored, backupHadGap}
+	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
 	slices.Sort(all)

@@ -141,6 +141,20 @@ func TestAMistakeInAPlanOrAFlagIsNeitherAPassNorAFailedSeed(t *testing.T) {
 	}
 }
 
+func TestAFailureInsideA200IsRetriedOrBecomesADeadLetter(t *testing.T) {
+	systems.Only(t)
+	p := small(step{At: 2 * time.Second, For: 3 * time.Second, Kind: "dest-limit", Target: "a1"})
+	p.Nodes = 1
+	p.Channels[0].Rate = 10
+	p.Channels[0].TroubleOneIn = 5
+	p.Channels[0].Troubles = []history.Trouble{history.Rejected, history.Failing, history.Unwritable}
+	p.Channels[0].Emitters[0].FailsInBody = true
+
+	r := passes(t, p)
+	require.Contains(t, r.Reached, failedInBody)
+	require.Subset(t, r.Passed, map[string]int{"deliveries": 1, "ledger": 1})
+}
+
 func TestARestoreKeepsThePromisesOfQueuesAndReminders(t *testing.T) {
 	systems.Only(t)
 	p := small(step{At: 5 * time.Second, Kind: "restore", Target: "all"})

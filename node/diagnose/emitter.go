@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"time"
@@ -148,7 +147,7 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterUnknown, "it is starting", since
 	case v.lacksCredentials(e):
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
-	case failing && s.Down && s.LastFailure.Status != http.StatusTooManyRequests:
+	case failing && s.Down && s.LastFailure.Class != delivery.ClassRateLimited:
 		return apitype.EmitterDown, s.LastFailure.Reason, s.FailingSince.UTC()
 	case v.stalled(e):
 		return apitype.EmitterBlocked, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
@@ -184,7 +183,12 @@ func (v *view) lacksCredentials(e *emitter) bool {
 
 func (v *view) isRateLimited(e *emitter) bool {
 	s := &e.status
-	return s.LastFailure != nil && (s.Limited > 0 || s.Pace > 0) && s.LastFailure.Status < 500
+	if s.LastFailure == nil || s.Limited == 0 && s.Pace == 0 {
+		return false
+	}
+
+	// A 5xx with Retry-After also slows the emitter down, but it usually means an outage.
+	return s.LastFailure.Class == delivery.ClassRateLimited || s.LastFailure.Status < 500
 }
 
 // oldestKeepsFailing tells events that fail again and again from single failures in a backlog, which are normal.

@@ -25,7 +25,7 @@ func TestAChannelChangedUnderLoadLosesAndDuplicatesNothing(t *testing.T) {
 	spec := func(i int) []byte {
 		extra := fmt.Sprintf(`"retention":{"keep":"%dm"},"schema":{"type":"object","maxProperties":%d}`, 1+i%5, 10+i%3)
 		emitters := []string{webhookEmitter("steady", b.web+"/hook/it", fmt.Sprintf(
-			`"concurrency":%d,"retry":{"ttl":"%dm","backoff":{"min":"100ms","max":"1s"}},"batch":{"events":%d,"linger":"50ms"},"dead_letter":{"max_retries":%d},"classes":{"404":"transient"}`,
+			`"concurrency":%d,"retry":{"ttl":"%dm","backoff":{"min":"100ms","max":"1s"}},"batch":{"events":%d,"linger":"50ms"},"dead_letter":{"max_retries":%d}`,
 			4+i%4, 10+i, 1+i%3, i%4))}
 		if i%2 == 1 {
 			emitters = append(emitters, webhookEmitter("guest", b.web+"/hook/guest", ""))

@@ -48,7 +48,7 @@ func startRecipeNode(t *testing.T, more string) recipeNode {
 	t.Cleanup(web.Close)
 	k.standIn = web.URL
 	env := []string{"PENSTOCK_SECRET_SLACK=T000/B000/XXXX"}
-	for _, name := range []string{"GITHUB", "PAGERDUTY", "CRM", "AWS_ID", "AWS_KEY", "BOT"} {
+	for _, name := range []string{"GITHUB", "PAGERDUTY", "CRM", "AWS_ID", "AWS_KEY", "BOT", "SLACK_BOT"} {
 		env = append(env, "PENSTOCK_SECRET_"+name+"=the_secret_of_"+name)
 	}
 	k.process = startGroup(t, options{Size: 1, Single: true, Env: env, Settings: more}).nodes[0]
@@ -190,4 +190,42 @@ func TestAlertmanagerListsTheAlertsThatItsRecipeSends(t *testing.T) {
 	_, alerts := roundTrip(t, r)
 	require.Contains(t, alerts, `"labels":{"alertname":"PaymentFailed","order":"12345678901234567890"}`)
 	require.Contains(t, alerts, `"summary":"the \"card\"\nhas expired"`)
+}
+
+func TestTheRecipesNoticeFailuresInsideA200(t *testing.T) {
+	t.Parallel()
+	k := startRecipeNode(t, "")
+
+	// Each response is a 200. An empty class means that the event is delivered.
+	for _, c := range []struct{ channel, response, class string }{
+		{"announcements", `{"ok":true,"ts":"1.2"}`, ""},
+		{"announcements", `{"ok":false,"error":"channel_not_found"}`, "permanent"},
+		{"announcements", `{"ok":false,"error":"token_revoked"}`, "auth"},
+		{"announcements", `{"ok":false,"error":"ratelimited"}`, "rate-limited"},
+		{"announcements", `{"ok":false,"error":"internal_error"}`, "transient"},
+		{"tags", `{"data":{"tagsAdd":{"userErrors":[]}}}`, ""},
+		{"tags", `{"data":{"tagsAdd":{"userErrors":[{"message":"No such product"}]}}}`, "permanent"},
+		{"tags", `{"data":null,"errors":[{"message":"Unknown field"}]}`, "permanent"},
+		{"tags", `{"errors":[{"message":"Throttled","extensions":{"code":"THROTTLED"}}]}`, "rate-limited"},
+		{"products", `{"errors":false,"items":[{"status":201}]}`, ""},
+		{"products", `{"errors":true,"items":[{"status":400}]}`, "permanent"},
+	} {
+		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, c.response)
+		}))
+		t.Cleanup(api.Close)
+		k.apply(t, c.channel, api.URL)
+
+		sample := filepath.Join(t.TempDir(), "event.json")
+		require.NoError(t, os.WriteFile(sample, []byte(`{"channel":"C1","text":"Hello","id":"7","tags":["new"]}`), 0o600))
+		emitter := map[string]string{"announcements": "slack", "tags": "shop", "products": "index"}[c.channel]
+
+		exitCode, verdict := 0, "passed the test"
+		if c.class != "" {
+			exitCode, verdict = 1, "which webhook.classify calls "+c.class
+		}
+		out, _ := k.g.run(exitCode, "", "emitter", "test", c.channel+"/"+emitter, "--data", sample)
+		require.Contains(t, out, verdict, c.response)
+		require.Contains(t, out, c.response)
+	}
 }

@@ -17,8 +17,8 @@ channels:
           url: https://billing.example/events?a=1&b=2
           secrets: ["${file:/run/secrets/billing}", "${env:BILLING_OLD}"]
           timeout: 15s
+          classify: 'response.status == 404 ? "transient" : null'
           headers: {Authorization: "Bearer ${env:BILLING_TOKEN}"}
         retry: {ttl: 30m, max_attempts: 0, backoff: {min: 1s, max: 5m, jitter: 0.2}}
         dead_letter: {max_retries: 5}
-        classes: {"404": transient, 5xx: permanent}
       - {name: archive, kind: file, start: earliest, file: {directory: archive/orders}}

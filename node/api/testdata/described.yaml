@@ -455,7 +455,6 @@ refine:
   SpecEmitter.name: {pattern: *name}
   SpecEmitter.kind: {enum: [webhook, file, stdout, plugin, queue]}
   SpecEmitter.idempotent_by: {enum: [event-id, compaction-id, none]}
-  SpecEmitter.classes: {additionalProperties: {type: string, enum: [transient, permanent, auth, poison]}}
   SpecWebhook: {required: [url]}
   SpecWebhook.mode: {enum: [binary, structured, plain]}
   SpecWebhook.scheme: {enum: [github, stripe, slack, shopify, standard-webhooks, hmac]}

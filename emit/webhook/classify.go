@@ -1,0 +1,177 @@
+package webhook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
+	"penstock/internal/filter"
+	"penstock/internal/foreign"
+	"penstock/internal/mutant"
+	"penstock/internal/spec"
+)
+
+const (
+	// maxClassifiedBytes is the largest body that webhook.classify can read.
+	maxClassifiedBytes = 256 << 10
+
+	// A body that the expression does not need is read only to quote it and to reuse the connection, within these limits.
+	drainedBytes = sink.BodyKept + foreign.Lookahead
+	drainTime    = time.Second
+)
+
+var (
+	errBodyTooLarge   = fmt.Errorf("the body has more than %v", spec.Size(maxClassifiedBytes))
+	errBodyIncomplete = errors.New("the body did not arrive in full")
+)
+
+// readResponse reads and closes the body. cancel must end the request.
+func (s *Sink) readResponse(resp *http.Response, cancel context.CancelFunc) filter.Response {
+	defer resp.Body.Close()
+	response := filter.Response{Status: resp.StatusCode, Header: resp.Header}
+	if resp.ContentLength == 0 {
+		return response
+	}
+
+	if s.classifier != nil && s.classifier.ReadsBody() {
+		var err error
+		response.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxClassifiedBytes+1))
+		if err != nil {
+			response.BodyErr = errBodyIncomplete // The text of err may quote the response.
+		} else if len(response.Body) > maxClassifiedBytes {
+			response.BodyErr = errBodyTooLarge
+		}
+		return response
+	}
+
+	// The body cannot change the outcome, so it gets little time, and errors do not matter.
+	timer := time.AfterFunc(drainTime, cancel)
+	defer timer.Stop()
+	body := io.LimitReader(resp.Body, drainedBytes)
+	if isSuccess(resp.StatusCode) && s.classifier == nil && !s.quoteSuccess {
+		_, _ = io.Copy(io.Discard, body)
+	} else {
+		response.Body, _ = io.ReadAll(body)
+	}
+	return response
+}
+
+// judge turns a response into the result of its attempt. ctx must not have the attempt's timeout, because a response that
+// came just in time must still be classified.
+func (s *Sink) judge(ctx context.Context, t *target, response filter.Response) sink.Result {
+	result := sink.Result{Status: response.Status}
+	if s.classifier == nil && isSuccess(response.Status) && !s.quoteSuccess {
+		result.OK = true
+		return result
+	}
+
+	result.RetryAfter = parseRetryAfter(response.Header, time.Now())
+	class, remark := s.classOf(ctx, t, response, usualClass(response.Status, result.RetryAfter))
+	result.Class = class
+	result.Reason = statusReason(response.Status) + remark
+
+	// The next attempt may get a better credential.
+	if class == delivery.ClassAuth && s.signIn != nil {
+		s.credentials.drop(t.credential)
+	}
+
+	if d := s.pool.dialer; d.forwards {
+		result = d.proxy.forwarded(result)
+	}
+
+	if result.Class == delivery.ClassNone {
+		result = sink.Result{OK: true, Status: response.Status}
+	}
+	if result.Status != 0 && (!result.OK || s.quoteSuccess) { // A proxy's own rejection has no status.
+		result.Body = t.scrub(string(response.Body))
+	}
+	return result
+}
+
+// classOf returns the class of a response, which is ClassNone for a success, and what to add to its reason.
+func (s *Sink) classOf(ctx context.Context, t *target, response filter.Response, usual delivery.Class) (delivery.Class, string) {
+	// The sink has chosen the credential, so the events are not at fault, whatever the expression says.
+	if s.signIn != nil && usual != delivery.ClassRateLimited && s.signIn.rejects(response.Status, string(response.Body)) {
+		return delivery.ClassAuth, ""
+	}
+	if s.classifier == nil {
+		return usual, ""
+	}
+	if mutant.On(mutant.ClassifyIgnored) {
+		return usual, ""
+	}
+
+	class, decided, err := s.evaluate(ctx, t, response)
+	switch {
+	case err != nil && usual == delivery.ClassNone:
+		// The destination may have accepted the events, so they must neither count as delivered nor be resent for days.
+		return delivery.ClassPermanent, ", but webhook.classify failed: " + err.Error()
+	case err != nil:
+		return usual, ", and webhook.classify failed: " + err.Error()
+	case !decided || class == usual:
+		return usual, ""
+	}
+	return class, ", which webhook.classify calls " + class.String()
+}
+
+// evaluate runs webhook.classify, after waiting for a turn so that large bodies cannot take the CPU from other channels.
+func (s *Sink) evaluate(ctx context.Context, t *target, response filter.Response) (class delivery.Class, decided bool, err error) {
+	if s.takeTurn != nil {
+		endTurn, err := s.takeTurn(ctx)
+		if err != nil {
+			return delivery.ClassNone, false, errors.New("the attempt was cut off")
+		}
+		defer endTurn()
+	}
+
+	// The literal values of the spec stay as they are, because a header such as "X-Mode: error" would change the verdict.
+	var secrets *foreign.Scrubber
+	response.Redact = func(text string) string {
+		if secrets == nil {
+			secrets = new(foreign.Scrubber)
+			t.addSecretsTo(secrets)
+		}
+		return secrets.Replace(text)
+	}
+	return s.classifier.Classify(response)
+}
+
+func isSuccess(status int) bool { return status >= 200 && status < 300 }
+
+// usualClass returns the class of a response by its status, which is ClassNone for a success. Redirects are permanent,
+// because they are never followed and an operator must fix the URL. Unusual statuses are transient, because a retry loses
+// nothing.
+func usualClass(status int, retryAfter time.Duration) delivery.Class {
+	switch {
+	case isSuccess(status):
+		return delivery.ClassNone
+	case status == http.StatusTooManyRequests:
+		return delivery.ClassRateLimited
+	case status == http.StatusForbidden && retryAfter > 0: // GitHub reports its secondary rate limit in this way.
+		return delivery.ClassRateLimited
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		return delivery.ClassAuth
+	case status == http.StatusRequestTimeout, status == http.StatusTooEarly:
+		return delivery.ClassTransient
+	case status >= 300 && status < 500:
+		return delivery.ClassPermanent
+	}
+	return delivery.ClassTransient
+}
+
+func statusReason(status int) string {
+	text := strconv.Itoa(status)
+	if name := http.StatusText(status); name != "" {
+		text += " " + name
+	}
+	if status >= 300 && status < 400 {
+		text += " (redirects are not followed)"
+	}
+	return text
+}
