@@ -177,6 +177,8 @@ func TestOverloadIsRetryableAndSaysWhen(t *testing.T) {
 	holds(t, !Unknown(err))
 	equal(t, 2*time.Second, RetryAfter(err))
 	equal(t, time.Duration(0), RetryAfter(io.EOF))
+	equal(t, 1500*time.Millisecond, parseRetryAfter("1.5"))
+	equal(t, time.Duration(0), parseRetryAfter("NaN"))
 	holds(t, parseRetryAfter(time.Now().Add(time.Hour).UTC().Format(http.TimeFormat)) > 50*time.Minute)
 }
 

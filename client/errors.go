@@ -166,13 +166,13 @@ func firstLine(text string) string {
 	return line[:min(len(line), 200)]
 }
 
-// parseRetryAfter reads seconds or an HTTP date.
+// parseRetryAfter reads seconds, which may have a fraction, or an HTTP date.
 func parseRetryAfter(s string) time.Duration {
 	if s == "" {
 		return 0
 	}
-	if n, err := strconv.Atoi(s); err == nil && n >= 0 && n < 1<<31 {
-		return time.Duration(n) * time.Second
+	if n, err := strconv.ParseFloat(s, 64); err == nil && n >= 0 && n < 1<<31 {
+		return time.Duration(n * float64(time.Second))
 	}
 	if t, err := http.ParseTime(s); err == nil {
 		return max(0, time.Until(t))

@@ -222,18 +222,26 @@ func TestRetryAfterForms(t *testing.T) {
 		date   string
 		want   time.Duration
 	}{
-		"seconds":         {values: []string{"7"}, want: 7 * time.Second},
-		"zero":            {values: []string{"0"}},
-		"date":            {values: []string{now.Add(7 * time.Second).Format(http.TimeFormat)}, want: 7 * time.Second},
-		"date, its clock": {values: []string{"Fri, 02 Jan 2026 10:00:07 GMT"}, date: "Fri, 02 Jan 2026 10:00:00 GMT", want: 7 * time.Second},
-		"past":            {values: []string{now.Add(-time.Hour).Format(http.TimeFormat)}},
-		"negative":        {values: []string{"-5"}},
-		"junk":            {values: []string{"1000abc"}},
-		"fraction":        {values: []string{"1.5"}},
-		"empty":           {values: []string{""}},
-		"spaces":          {values: []string{" 7 "}, want: 7 * time.Second},
-		"repeated":        {values: []string{"3", "7", "x"}, want: 7 * time.Second},
-		"week":            {values: []string{"604800"}, want: 7 * 24 * time.Hour},
+		"seconds":          {values: []string{"7"}, want: 7 * time.Second},
+		"zero":             {values: []string{"0"}},
+		"date":             {values: []string{now.Add(7 * time.Second).Format(http.TimeFormat)}, want: 7 * time.Second},
+		"date, its clock":  {values: []string{"Fri, 02 Jan 2026 10:00:07 GMT"}, date: "Fri, 02 Jan 2026 10:00:00 GMT", want: 7 * time.Second},
+		"past":             {values: []string{now.Add(-time.Hour).Format(http.TimeFormat)}},
+		"negative":         {values: []string{"-5"}},
+		"junk":             {values: []string{"1000abc"}},
+		"fraction":         {values: []string{"1.5"}, want: 1500 * time.Millisecond},
+		"zero fraction":    {values: []string{"12.0"}, want: 12 * time.Second},
+		"exponent":         {values: []string{"5e-03"}, want: 5 * time.Millisecond},
+		"units":            {values: []string{"1m30s"}, want: 90 * time.Second},
+		"joined":           {values: []string{"3, 7"}, want: 7 * time.Second},
+		"RFC 3339":         {values: []string{"2026-01-02T04:04:12+01:00"}, want: 7 * time.Second},
+		"date with offset": {values: []string{"Fri, 02 Jan 2026 03:04:12 +0000"}, want: 7 * time.Second},
+		"date in UTC":      {values: []string{"Fri, 2 Jan 2026 03:04:12 UTC"}, want: 7 * time.Second},
+		"no numbers":       {values: []string{"NaN", "Inf", "0x10", "-1.5", "-5s", ".", "1.2.3"}},
+		"empty":            {values: []string{""}},
+		"spaces":           {values: []string{" 7 "}, want: 7 * time.Second},
+		"repeated":         {values: []string{"3", "7", "x"}, want: 7 * time.Second},
+		"week":             {values: []string{"604800"}, want: 7 * 24 * time.Hour},
 	} {
 		h := http.Header{"Retry-After": c.values}
 		if c.date != "" {
@@ -241,7 +249,7 @@ func TestRetryAfterForms(t *testing.T) {
 		}
 		require.Equal(t, c.want, parseRetryAfter(h, now), name)
 	}
-	for _, huge := range []string{"99999999999", strings.Repeat("9", 19), strings.Repeat("9", 5000)} {
+	for _, huge := range []string{"99999999999", "1.0e+999999", strings.Repeat("9", 19), strings.Repeat("9", 5000)} {
 		require.Greater(t, parseRetryAfter(http.Header{"Retry-After": {huge}}, now), 365*24*time.Hour, huge[:11])
 	}
 	require.Zero(t, parseRetryAfter(http.Header{}, now))

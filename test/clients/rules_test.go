@@ -210,7 +210,8 @@ func honoursRetryAfter(t *testing.T, language string) {
 	s := newScripted(t, 2, func(c *call) {
 		switch c.number {
 		case 0:
-			c.reject(apitype.Problem{Status: 429, Type: apitype.KindQuota, RetryAfterSeconds: 1})
+			c.Header().Set("Retry-After", "1.0") // a gateway may send a fraction
+			c.reject(apitype.Problem{Status: 429, Type: apitype.KindQuota})
 		case 1:
 			c.reject(apitype.Problem{Status: 507, Type: apitype.KindStorageFull})
 		default:

@@ -167,8 +167,8 @@ def _node_problem(text: bytes) -> dict[str, Any]:
 
 def _seconds(retry_after: str) -> float:
     try:
-        if retry_after.isdecimal():
-            return int(retry_after)
+        if retry_after.replace(".", "", 1).isdecimal():
+            return float(retry_after)
         return max(0, parsedate_to_datetime(retry_after).timestamp() - time.time())
     except ValueError:
         return 0

@@ -135,7 +135,7 @@ function success({ headers }, text, events) {
 /** @param {http.IncomingMessage} response @param {number} status @param {string} text @param {string} token @returns {Failure} */
 function rejection({ headers, statusMessage = "" }, status, text, token) {
   const wait = headers["retry-after"] ?? "";
-  const retryAfterMs = Math.max(0, (/^\d+$/.test(wait) ? Number(wait) * 1000 : Date.parse(wait) - Date.now()) || 0);
+  const retryAfterMs = Math.max(0, (/^\d+(\.\d+)?$/.test(wait) ? Number(wait) * 1000 : Date.parse(wait) - Date.now()) || 0);
   const fields = parse(text);
   if (typeof fields?.type !== "string" || !fields.type.startsWith(PROBLEM_PREFIX)) {
     const problem = { status, kind: "", detail: foreign(text, token) };
