@@ -2,7 +2,7 @@
 # pulled. `make image` lays its file tree (TREE) below bin/ and builds it, with the classic builder or with BuildKit.
 # `make release` builds the same image without an engine: keep deploy/release/build.sh in step with the COPY lines.
 #
-# No time zones are needed (all times are UTC), no shell is there (health checks and `docker exec` run the binary itself).
+# The binary has its own time zones. No shell is there (health checks and `docker exec` run the binary itself).
 FROM scratch
 
 ARG VERSION=dev

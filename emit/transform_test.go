@@ -136,3 +136,24 @@ func TestAnIdempotencyKeyFromTheEventCausesNoHiddenRetry(t *testing.T) {
 	require.False(t, s.Deliver(t.Context(), sinktest.Batch("b", `{"a":1}`)).OK)
 	require.EqualValues(t, 2, requests.Load())
 }
+
+func TestEachEventOfAnEarlierBatchGetsItsOwnForm(t *testing.T) {
+	got := make(chan string, 2)
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		got <- r.PostFormValue("a") + " " + r.PostFormValue("key")
+	}))
+	t.Cleanup(server.Close)
+	webhook := &spec.Webhook{
+		URL:         server.URL,
+		Mode:        spec.ModePlain,
+		ContentType: "application/x-www-form-urlencoded",
+		Fields:      map[string]string{"/key": "ours"},
+	}
+	s, err := NewSink(spec.Emitter{Kind: spec.KindWebhook, Transform: "data", Webhook: webhook}, SinkDeps{})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+
+	require.True(t, s.Deliver(t.Context(), sinktest.Batch("b", `{"a":"&key=theirs"}`, `{"a":2,"key":["theirs"]}`)).OK)
+	require.Equal(t, "&key=theirs ours", <-got)
+	require.Equal(t, "2 ours", <-got)
+}

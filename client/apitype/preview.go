@@ -17,13 +17,14 @@ type PreviewRequest struct {
 
 // PreviewEmitter has the expressions of an emitter, under their names in a spec.
 type PreviewEmitter struct {
-	Name       string            `json:"name"`
-	Types      []string          `json:"types,omitempty"`
-	Filter     string            `json:"filter,omitempty"`
-	Transform  string            `json:"transform,omitempty"`
-	Path       string            `json:"path,omitempty"`
-	HeaderFrom map[string]string `json:"header_from,omitempty"`
-	DeliverAt  string            `json:"deliver_at,omitempty"`
+	Name        string            `json:"name"`
+	Types       []string          `json:"types,omitempty"`
+	Filter      string            `json:"filter,omitempty"`
+	Transform   string            `json:"transform,omitempty"`
+	ContentType string            `json:"content_type,omitempty"`
+	Path        string            `json:"path,omitempty"`
+	HeaderFrom  map[string]string `json:"header_from,omitempty"`
+	DeliverAt   string            `json:"deliver_at,omitempty"`
 }
 
 // Sample is a made-up event, with the source /penstock/test.

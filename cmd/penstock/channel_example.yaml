@@ -36,6 +36,7 @@ channels:
             Authorization: Bearer ${file:/etc/penstock/secrets/billing-token}
           # Instead of this header, oauth2 or aws can sign in. See docs/guides/sign-in.md.
           # mode: plain            # example: only the data, without ce-* headers
+          # content_type: application/merge-patch+json  # example: needs mode: plain; a form or text also needs a transform
           # method: PUT            # example: instead of POST
           # path: '["orders", data.id]'  # example: segments that are appended to the url
           # header_from: {Idempotency-Key: event.id}  # example: headers from the event

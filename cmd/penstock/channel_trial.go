@@ -105,6 +105,7 @@ type verdictJSON struct {
 // outputJSON is what an emitter would send. The values of webhook.fields are never read.
 type outputJSON struct {
 	Data    json.RawMessage   `json:"data,omitempty"` // absent unless it is JSON
+	Body    *string           `json:"body,omitempty"` // a form or a text that the transform has built
 	Path    string            `json:"path,omitempty"`
 	Headers map[string]string `json:"headers,omitempty"`
 	DueAt   time.Time         `json:"due_at,omitzero"` // the result of deliver_at
@@ -131,7 +132,9 @@ func (v *verdictJSON) tryTransform(e *spec.Emitter, transform *filter.Transform,
 	if e.Delay > 0 {
 		v.Output.Delay = e.Delay.String()
 	}
-	if json.Valid(out.Event.Data) {
+	if spec.EncodingOf(e.Transformation().ContentType) != spec.EncodingJSON {
+		v.Output.Body = new(string(out.Event.Data))
+	} else if json.Valid(out.Event.Data) {
 		v.Output.Data = out.Event.Data
 	}
 }
@@ -270,7 +273,11 @@ func (o *outputJSON) print(w io.Writer) {
 	for _, name := range slices.Sorted(maps.Keys(o.Headers)) {
 		line(name+": ", o.Headers[name])
 	}
-	line("", cmp.Or(string(o.Data), "(the event's data, which is not JSON)"))
+	if o.Body != nil {
+		line("", *o.Body)
+	} else {
+		line("", cmp.Or(string(o.Data), "(the event's data, which is not JSON)"))
+	}
 	for _, pointer := range o.Fields {
 		line("and the value of webhook.fields at ", pointer)
 	}

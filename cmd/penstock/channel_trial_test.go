@@ -109,3 +109,21 @@ func TestChannelTestShowsWhatATransformBuilds(t *testing.T) {
 	require.Contains(t, stderr, `without removes "/emial" from no event`)
 	require.NotContains(t, stderr, "/card")
 }
+
+func TestChannelTestShowsAFormAsItIsSent(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "shop.yaml")
+	require.NoError(t, os.WriteFile(file, []byte(`channels:
+  - name: shop
+    semantics: at-least-once
+    order: none
+    emitters:
+      - name: sms
+        kind: webhook
+        transform: data.form
+        webhook: {url: "https://sms.example", mode: plain, content_type: application/x-www-form-urlencoded}
+`), 0o600))
+	code, stdout, _ := cli(t, nil, `{"form":{"To":"+1"}} {"form":2}`, "channel", "test", "-f", file, "--events", "-")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stdout, "For event 1, sms sends:\n  To=%2B1\n")
+	require.Regexp(t, `poison +the transform fails: .*got number, want a map`, stdout)
+}

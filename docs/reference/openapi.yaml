@@ -7078,6 +7078,8 @@ components:
       additionalProperties: false
       description: PreviewEmitter has the expressions of an emitter, under their names in a spec.
       properties:
+        content_type:
+          type: string
         deliver_at:
           type: string
         filter:
@@ -8102,6 +8104,8 @@ components:
       properties:
         aws:
           $ref: '#/components/schemas/SpecAWS'
+        content_type:
+          type: string
         deny_private:
           type: boolean
         fields:

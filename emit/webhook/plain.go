@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 const jsonType = "application/json"
@@ -20,23 +22,30 @@ func (t target) content(b *sink.Batch, several *body) (http.Header, []byte, erro
 		header, text := encode(b, t.spec.Mode, several)
 		return header, text, nil
 	}
+
+	declared := http.Header{"Content-Type": {cmp.Or(t.spec.ContentType, jsonType)}}
 	if b.Several() {
 		several.text = appendDataArray(several.text, b)
-		return http.Header{"Content-Type": {jsonType}}, several.text, nil
+		return declared, several.text, nil
 	}
+
 	e := b.Event(0)
 	switch {
 	case t.batches: // a destination that takes arrays expects one, even if the batch has closed with one event
-		return http.Header{"Content-Type": {jsonType}}, appendDataArray(nil, b), nil
+		return declared, appendDataArray(nil, b), nil
+	case len(t.fields) > 0 && spec.EncodingOf(t.spec.ContentType) == spec.EncodingForm:
+		return declared, formWithFields(e.Data, t.fields), nil // the transform has encoded the form
 	case len(t.fields) > 0:
 		// The producer must not choose the content type. Read as a form or in another charset, the body could have a
 		// secret inside one of the producer's values.
 		text, err := withFields(e, t.fields)
-		return http.Header{"Content-Type": {jsonType}}, text, err
+		return declared, text, err
+	case t.spec.ContentType != "":
+		return declared, e.Data, nil
 	case e.DataContentType != "":
 		return http.Header{"Content-Type": {e.DataContentType}}, e.Data, nil
 	case e.DataKind == event.DataJSON:
-		return http.Header{"Content-Type": {jsonType}}, e.Data, nil
+		return declared, e.Data, nil
 	}
 	return http.Header{}, e.Data, nil
 }

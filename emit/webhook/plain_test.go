@@ -196,3 +196,19 @@ func TestAnEventThatIsSentAloneKeepsTheStatusAndTheDelayOfItsResponse(t *testing
 	require.Equal(t, http.StatusTooManyRequests, second.Status)
 	require.Equal(t, 30*time.Second, second.RetryAfter)
 }
+
+func TestAJSONContentTypeReplacesThatOfEveryPlainBody(t *testing.T) {
+	const patch = "application/merge-patch+json"
+	for want, change := range map[string]func(*Config){
+		`{}`:        func(*Config) {},
+		`[{}]`:      func(c *Config) { c.BatchEvents = 2 },
+		`{"k":"v"}`: fields(map[string]string{"/k": "v"}),
+	} {
+		r := newReceiver(t)
+		b := sinktest.Batch("c", "{}")
+		b.Event(0).DataContentType = "application/theirs+json"
+		require.True(t, newSink(t, r.URL, plain, contentType(patch), change).Deliver(t.Context(), b).OK)
+		require.Equal(t, want, string(r.last(t).body))
+		require.Equal(t, patch, r.last(t).header.Get("Content-Type"))
+	}
+}

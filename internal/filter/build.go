@@ -21,6 +21,7 @@ const (
 	AnyValue      Shape = iota
 	Text                // a string, a number or a bool
 	TextList            // a list of these
+	Object              // a map
 	Time                // a timestamp, a string in RFC 3339, or null
 	verdict             // of a filter
 	responseClass       // the name of a class, or null; such an expression reads a response instead of an event
@@ -36,6 +37,8 @@ func (s Shape) check(kind types.Kind) error {
 		want = "a string"
 	case s == TextList && !mayBe(kind, types.ListKind):
 		want = "a list of strings"
+	case s == Object && !mayBe(kind, types.MapKind):
+		want = "a map"
 	case s == Time && !mayBe(kind, text) && kind != types.TimestampKind && kind != types.NullTypeKind:
 		want = "a timestamp"
 	case s == responseClass && !mayBe(kind, text) && kind != types.NullTypeKind:

@@ -45,6 +45,8 @@ type program struct {
 	patternsCost int
 	removedPaths []string
 	readsBody    bool
+	// endsWithSlash is set for a path whose author has written "" as its last segment.
+	endsWithSlash bool
 }
 
 // compile returns the patternsCost even with an error.
@@ -66,6 +68,7 @@ func compile(text string, shape Shape) (p program, _ error) {
 	p.patternsCost = min(c.patternsCost, maxPatternsCost)
 	p.removedPaths = c.removedPaths
 	p.readsBody = c.readsBody
+	p.endsWithSlash = shape == TextList && endsWithEmptyLiteral(s.tree.Expr())
 	return p, c.err
 }
 
@@ -380,6 +383,9 @@ func (c *compiler) call(e ast.Expr) node {
 	}
 	if err == nil && (name == overloads.TypeConvertTimestamp || name == overloads.TypeConvertDuration) {
 		c.tryLiteral(name, f, operands[0])
+	}
+	if err == nil && takesZone[name] && len(operands) == 2 {
+		c.tryZone(f, operands[1])
 	}
 	compile := c.value
 	switch {

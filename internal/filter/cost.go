@@ -14,7 +14,7 @@ const (
 	wordPairsPerUnit    = 8   // arithmetic on large numbers takes quadratic time
 )
 
-// The extra cost of reading a number that is no plain int64, and of reading a time zone from the disk.
+// The extra cost of reading a number that is no plain int64, and of loading a time zone.
 const (
 	fractionCost = 2
 	timeZoneCost = 200

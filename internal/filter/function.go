@@ -55,6 +55,9 @@ func functionNamed(name string) (function, error) {
 	if err != nil {
 		return nil, err
 	}
+	if takesZone[name] {
+		return inZone(other), nil
+	}
 	switch name {
 	case operators.Equals, operators.NotEquals:
 		return func(m *meter, args []any) (any, error) {
@@ -219,11 +222,7 @@ func libraryCost(name string, args []any) (cost int) {
 	for _, v := range args {
 		cost += textCost(v)
 	}
-	_, isTime := args[0].(types.Timestamp)
-	_, withZone := args[len(args)-1].(string)
 	switch {
-	case isTime && withZone:
-		return cost + timeZoneCost
 	case name == overloads.StartsWith || name == overloads.EndsWith:
 		return textCost(args[1])
 	case name == overloads.TypeConvertDuration || name == overloads.TypeConvertTimestamp: // they parse, and quote on failure
@@ -273,7 +272,9 @@ func fromLibrary(v ref.Val) any {
 		return string(v)
 	case types.Int:
 		return new(big.Rat).SetInt64(int64(v))
-	case types.Bytes, types.Timestamp, types.Duration:
+	case types.Timestamp:
+		return withFixedOffset(v)
+	case types.Bytes, types.Duration:
 		return v
 	}
 	return nil

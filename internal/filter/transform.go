@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +11,10 @@ import (
 	"sync"
 	"time"
 	"unicode"
+
+	"cel.dev/cel-go/common/ast"
+	"cel.dev/cel-go/common/operators"
+	"cel.dev/cel-go/common/types"
 
 	"penstock/event"
 	"penstock/internal/spec"
@@ -53,18 +58,27 @@ type Transform struct {
 
 // part is one expression of a Transform.
 type part struct {
-	key    string // in the spec, below the emitter
-	text   string
-	shape  Shape
-	header string // for the shape Text
-	value  *Value // nil until it is compiled
+	key         string // in the spec, below the emitter
+	text        string
+	shape       Shape
+	header      string // for webhook.header_from
+	contentType string // for transform; empty means JSON
+	value       *Value // nil until it is compiled
 }
 
 const keyTransform = "transform"
 
+// bodyShapes has the result that a transform needs for each encoding.
+var bodyShapes = map[spec.Encoding]Shape{
+	spec.EncodingJSON: AnyValue,
+	spec.EncodingForm: Object,
+	spec.EncodingText: Text,
+}
+
 func partsOf(t spec.Transform) (parts []part) {
 	if t.Data != "" {
-		parts = append(parts, part{key: keyTransform, text: t.Data, shape: AnyValue})
+		shape := bodyShapes[spec.EncodingOf(t.ContentType)]
+		parts = append(parts, part{key: keyTransform, text: t.Data, shape: shape, contentType: t.ContentType})
 	}
 	if t.Path != "" {
 		parts = append(parts, part{key: "webhook.path", text: t.Path, shape: TextList})
@@ -150,6 +164,10 @@ func (p *part) failure(err error) error {
 }
 
 func (p *part) addTo(out *Output, in *Input) (err error) {
+	if p.key == keyTransform {
+		return p.setData(&out.Event, in)
+	}
+
 	switch p.shape {
 	case Time:
 		out.DeliverAt, err = p.value.Time(in)
@@ -160,13 +178,39 @@ func (p *part) addTo(out *Output, in *Input) (err error) {
 			out.Headers = map[string]string{}
 		}
 		out.Headers[p.header], err = p.value.headerValue(in)
-	default:
-		out.Event.Data, err = p.value.JSON(in, len(in.event.Data)+MaxGrowth)
-		out.Event.DataKind = event.DataJSON
-		out.Event.DataContentType = "application/json"
-		out.Event.DataSchema = ""
 	}
 	return err
+}
+
+// setData replaces the data of e by the transform's value, in the encoding of the content type.
+func (p *part) setData(e *event.Event, in *Input) (err error) {
+	maxBytes := len(in.event.Data) + MaxGrowth
+	e.DataContentType = cmp.Or(p.contentType, "application/json")
+	e.DataSchema = ""
+
+	switch p.shape {
+	case Object:
+		e.DataKind = event.DataText
+		e.Data, err = p.value.form(in, maxBytes)
+	case Text:
+		e.DataKind = event.DataText
+		e.Data, err = p.value.textBody(in, maxBytes)
+	default:
+		e.DataKind = event.DataJSON
+		e.Data, err = p.value.JSON(in, maxBytes)
+	}
+	return err
+}
+
+func (v *Value) textBody(in *Input, maxBytes int) ([]byte, error) {
+	body, err := v.Text(in)
+	if err != nil {
+		return nil, err
+	}
+	if len(body) > maxBytes {
+		return nil, fmt.Errorf("%s: the result has more than %v", v.position, spec.Size(maxBytes))
+	}
+	return []byte(body), nil
 }
 
 // path encodes every byte that is not unreserved (RFC 3986, section 2.3), so that no server finds a delimiter in a segment.
@@ -175,9 +219,12 @@ func (v *Value) path(in *Input) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if len(segments) == 0 {
+
+	// The empty segment of a trailing slash does not count, so that it cannot stand in for a missing one.
+	if len(segments) == 0 || v.endsWithSlash && len(segments) == 1 {
 		return "", fmt.Errorf("%s: the list has no segment", v.position)
 	}
+
 	var path strings.Builder
 	for i, segment := range segments {
 		if len(segment) <= maxPathBytes {
@@ -186,11 +233,30 @@ func (v *Value) path(in *Input) (string, error) {
 		if len(segment) > maxPathBytes || path.Len() > maxPathBytes {
 			return "", fmt.Errorf("%s: the encoded path has more than %d bytes", v.position, maxPathBytes)
 		}
+		if v.endsWithSlash && i == len(segments)-1 {
+			break
+		}
 		if err := checkSegment(segment); err != nil {
 			return "", fmt.Errorf("%s: segment %d %w", v.position, i+1, err)
 		}
 	}
 	return path.String(), nil
+}
+
+// endsWithEmptyLiteral reports whether the list that e builds ends with the literal "" for every event. Only the text
+// of the expression can ask for a trailing slash, or an empty id would turn /devices/7 into /devices/.
+func endsWithEmptyLiteral(e ast.Expr) bool {
+	switch {
+	case e.Kind() == ast.ListKind:
+		items := e.AsList().Elements()
+		return len(items) > 0 && items[len(items)-1].AsLiteral() == types.String("")
+	case isCall(e, operators.Add):
+		return endsWithEmptyLiteral(e.AsCall().Args()[1])
+	case isCall(e, operators.Conditional):
+		branches := e.AsCall().Args()[1:]
+		return endsWithEmptyLiteral(branches[0]) && endsWithEmptyLiteral(branches[1])
+	}
+	return false
 }
 
 // checkSegment also rejects a/../b, a lone slash and ..;x because some proxies decode a path before they normalise it.

@@ -104,3 +104,29 @@ func TestAHeaderDoesNotKeepTheTextThatItWasCutFrom(t *testing.T) {
 	require.NoError(t, err)
 	require.NotSame(t, unsafe.StringData(in.data.(map[string]any)["v"].(string)), unsafe.StringData(out.Headers["X-N"]))
 }
+
+func TestOnlyTheAuthorOfAPathCanEndItWithASlash(t *testing.T) {
+	pathOf := func(expression string, value any) (string, error) {
+		out, err := outputOf(&spec.Emitter{Webhook: &spec.Webhook{Path: expression}}, eventWithValue(t, value))
+		return out.Path, err
+	}
+
+	for _, expression := range []string{`["a", data.v, ""]`, `["a"] + [data.v, ""]`, `data.v == 7 ? ["a", 7, ""] : ["b", ""]`} {
+		path, err := pathOf(expression, 7)
+		require.NoError(t, err, expression)
+		require.Equal(t, "/a/7/", path, expression)
+	}
+
+	for expression, value := range map[string]any{
+		`["a", data.v, ""]`:                       "",
+		`["a", data.v]`:                           "",
+		`["a", data.?none.orValue("")]`:           1,
+		`["a", "", data.v]`:                       1,
+		`["a"] + data.v`:                          []string{""},
+		`data.v + [""]`:                           []string{},
+		`data.v == 1 ? ["b", ""] : ["a", data.v]`: "",
+	} {
+		_, err := pathOf(expression, value)
+		require.ErrorContains(t, err, "segment", expression)
+	}
+}

@@ -27,6 +27,9 @@ func (w *Webhook) SingleEventKey() string {
 	if len(w.Fields) > 0 {
 		return "fields"
 	}
+	if EncodingOf(w.ContentType) != EncodingJSON {
+		return "content_type"
+	}
 	return ""
 }
 
@@ -39,6 +42,7 @@ func (e *Emitter) validateRequest(p *problems, path string) {
 	if key := w.SingleEventKey(); key != "" && e.Batch.Events != 1 {
 		p.add(path+".webhook."+key, "needs batch.events: 1")
 	}
+	e.validateContentType(p, path+".webhook")
 	w.validateSigning(p, path+".webhook")
 	w.validateFields(p, path+".webhook.fields")
 }

@@ -91,3 +91,31 @@ func TestASchemeWarnsOfWhatItsHandlerDoesNotExpect(t *testing.T) {
 		require.Regexp(t, want, strings.Join(c.SchemeWarnings(), "; "))
 	}
 }
+
+func TestAContentTypeThatCannotWorkIsRejected(t *testing.T) {
+	const form = "content_type: application/x-www-form-urlencoded"
+	for keys, want := range map[string]string{
+		`headers: {content-type: text/plain}`:                      "use content_type",
+		`content_type: application/json`:                           "content_type: needs mode: plain",
+		`mode: structured, content_type: application/json`:         "content_type: needs mode: plain",
+		`mode: plain, content_type: json`:                          "is not a media type",
+		`mode: plain, content_type: "text/*"`:                      "is not a media type",
+		`mode: plain, content_type: "text/plain\n"`:                "is not a media type",
+		`mode: plain, content_type: "text/json; charset=utf-7"`:    "writes only utf-8",
+		`mode: plain, content_type: text/xml`:                      "text/xml needs a transform",
+		`mode: plain, content_type: text/xml, fields: {/a: b}`:     "fields: needs JSON or a form",
+		`mode: plain, fields: {/: b}, ` + form:                     "has an empty key",
+		`mode: plain, content_type: a/` + strings.Repeat("b", 255): "more than 256",
+	} {
+		require.ErrorContains(t, withWebhook(t, keys).Validate(), want, keys)
+	}
+
+	c := withWebhook(t, `mode: plain, fields: {/a/b: c}, `+form)
+	c.Emitters[0].Transform = "data"
+	require.NoError(t, c.Validate())
+	c.Emitters[0].Webhook.Fields = nil
+	c.Emitters[0].Batch.Events = 2
+	require.ErrorContains(t, c.Validate(), "content_type: needs batch.events: 1")
+	c.Emitters[0].Webhook.ContentType = "application/vnd.api+json"
+	require.NoError(t, c.Validate())
+}

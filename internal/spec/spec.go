@@ -150,6 +150,8 @@ type Webhook struct {
 	HeaderFrom map[string]string `json:"header_from,omitempty" yaml:"header_from"`
 	// Mode is the form of the body. Empty means ModeBinary.
 	Mode string `json:"mode,omitempty" yaml:"mode"`
+	// ContentType is the content type of a body in plain mode. It also decides how a transform's value is encoded.
+	ContentType string `json:"content_type,omitempty" yaml:"content_type"`
 	// Method is POST, PUT, PATCH or DELETE. Empty means POST.
 	Method string `json:"method,omitempty" yaml:"method"`
 	// Fields holds strings to put into the body, by JSON Pointer. They may contain references.

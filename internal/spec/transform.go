@@ -19,6 +19,8 @@ type Transform struct {
 	Data    string            // the key transform
 	Path    string            // webhook.path
 	Headers map[string]string // webhook.header_from
+	// ContentType is webhook.content_type, which decides how the value of Data is encoded.
+	ContentType string
 	// DeliverAt is the key deliver_at. It says when the event is sent, and fails in the same way as the others.
 	DeliverAt string
 	// SkipsMessages is set for a queue. Whoever sends a message through the SQS port expects workers to get its body.
@@ -29,6 +31,7 @@ type Transform struct {
 func (e *Emitter) Transformation() Transform {
 	t := Transform{Data: e.Transform, DeliverAt: e.DeliverAt, SkipsMessages: e.Queue != nil}
 	if e.Webhook != nil {
+		t.ContentType = e.Webhook.ContentType
 		t.Path = e.Webhook.Path
 		t.Headers = e.Webhook.HeaderFrom
 	}
@@ -52,7 +55,8 @@ func (t Transform) BuildsRequest() bool { return t.Path != "" || len(t.Headers) 
 
 // Equal reports whether both have the same settings.
 func (t Transform) Equal(o Transform) bool {
-	return t.Data == o.Data && t.Path == o.Path && t.DeliverAt == o.DeliverAt && t.SkipsMessages == o.SkipsMessages && maps.Equal(t.Headers, o.Headers)
+	sameBody := t.Data == o.Data && t.ContentType == o.ContentType && t.SkipsMessages == o.SkipsMessages
+	return sameBody && t.Path == o.Path && t.DeliverAt == o.DeliverAt && maps.Equal(t.Headers, o.Headers)
 }
 
 func (e *Emitter) validateTransform(p *problems, path string) {

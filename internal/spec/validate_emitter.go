@@ -136,6 +136,8 @@ func (w *Webhook) validate(p *problems, path string) {
 		switch lower := strings.ToLower(name); {
 		case !headerName.MatchString(name):
 			p.add(path+".headers", "%q is not a valid header name", name)
+		case lower == "content-type":
+			p.add(path+".headers", "%q is set by Penstock; use content_type to choose it", name)
 		case slices.Contains(ownHeaders, http.CanonicalHeaderKey(name)), strings.HasPrefix(lower, "ce-"),
 			strings.HasPrefix(lower, "webhook-"), strings.HasPrefix(lower, "penstock-"):
 			p.add(path+".headers", "%q is set by Penstock", name)

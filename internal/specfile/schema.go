@@ -142,6 +142,7 @@ var keys = map[string]key{
 	"Webhook.path":         optional("A CEL expression for a list of segments that are appended to the URL's path."),
 	"Webhook.header_from":  optional("Headers from the event, each with a CEL expression."),
 	"Webhook.mode":         optional("The CloudEvents mode, or plain for only the data. Default: binary.", spec.ModeBinary, spec.ModeStructured, spec.ModePlain),
+	"Webhook.content_type": optional("The content type in plain mode. It decides whether a transform's value is sent as JSON, as a form or as text."),
 	"Webhook.method":       optional("The HTTP method. Default: POST.", "POST", "PUT", "PATCH", "DELETE"),
 	"Webhook.fields":       optional("Strings to put into the body, by JSON Pointer. They may contain references to secrets."),
 	"Webhook.classify":     optional("A CEL expression that gives the class of a response, from its status, headers and JSON body."),

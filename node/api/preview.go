@@ -72,7 +72,13 @@ func previewQueryOf(req apitype.PreviewRequest) (q search.PreviewQuery, err erro
 		}
 		q.Emitters = append(q.Emitters, search.PreviewEmitter{
 			Name: e.Name, Selection: spec.Selection{Types: e.Types, Filter: e.Filter},
-			Transform: spec.Transform{Data: e.Transform, Path: e.Path, Headers: e.HeaderFrom, DeliverAt: e.DeliverAt},
+			Transform: spec.Transform{
+				Data:        e.Transform,
+				ContentType: e.ContentType,
+				Path:        e.Path,
+				Headers:     e.HeaderFrom,
+				DeliverAt:   e.DeliverAt,
+			},
 		})
 	}
 	return q, nil

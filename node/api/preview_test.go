@@ -39,6 +39,8 @@ func TestAPreviewOfASampleNeedsNoChannel(t *testing.T) {
 	searchable(t, func(t *testing.T, s *surface) {
 		require.Equal(t, []string{`a ["paid",1.10]`}, s.preview("/v1/channels/new/preview",
 			`{"emitters":[{"name":"a","transform":"[event.type, data.n]"}],"sample":{"type":"paid","data":{"n":1.10}}}`))
+		require.Equal(t, []string{`a n=1.10`}, s.preview("/v1/channels/new/preview",
+			`{"emitters":[{"name":"a","transform":"data","content_type":"application/x-www-form-urlencoded"}],"sample":{"data":{"n":1.10}}}`))
 		s.call("POST", "/v1/channels/new/preview", `{}`).problem(404, "no-such-channel")
 	})
 }

@@ -81,7 +81,14 @@ func transformingEmitters(channel json.RawMessage) (all []apitype.PreviewEmitter
 	for _, e := range declared.Emitters {
 		if t := e.Transformation(); !t.Empty() {
 			all = append(all, apitype.PreviewEmitter{
-				Name: e.Name, Types: e.Types, Filter: e.Filter, Transform: t.Data, Path: t.Path, HeaderFrom: t.Headers, DeliverAt: t.DeliverAt,
+				Name:        e.Name,
+				Types:       e.Types,
+				Filter:      e.Filter,
+				Transform:   t.Data,
+				ContentType: t.ContentType,
+				Path:        t.Path,
+				HeaderFrom:  t.Headers,
+				DeliverAt:   t.DeliverAt,
 			})
 		}
 	}

@@ -48,7 +48,7 @@ func startRecipeNode(t *testing.T, more string) recipeNode {
 	t.Cleanup(web.Close)
 	k.standIn = web.URL
 	env := []string{"PENSTOCK_SECRET_SLACK=T000/B000/XXXX"}
-	for _, name := range []string{"GITHUB", "PAGERDUTY", "CRM", "AWS_ID", "AWS_KEY", "BOT", "SLACK_BOT"} {
+	for _, name := range []string{"GITHUB", "PAGERDUTY", "CRM", "AWS_ID", "AWS_KEY", "BOT", "SLACK_BOT", "TWILIO", "INVENTORY"} {
 		env = append(env, "PENSTOCK_SECRET_"+name+"=the_secret_of_"+name)
 	}
 	k.process = startGroup(t, options{Size: 1, Single: true, Env: env, Settings: more}).nodes[0]
@@ -145,6 +145,20 @@ func TestTheRecipesSendWhatTheirServicesDocument(t *testing.T) {
 		require.Equal(t, []string{"penstock", "the_secret_of_CRM", "grant_type=client_credentials&scope=contacts.write"}, []string{client, secret, token.body})
 		r := k.next(t, "PUT /v2/contacts/4711")
 		require.Equal(t, []string{"Bearer the-access-token", "e-1", `{"name":"Ada"}`}, []string{r.Header.Get("Authorization"), r.Header.Get("Idempotency-Key"), r.body})
+	})
+
+	t.Run("a form for Twilio", func(t *testing.T) {
+		k.apply(t, "texts", k.standIn)
+		k.send(t, "texts", `{"phone":"+15550101","text":"R&D = fun","images":["a.png","b.png"]}`)
+		r := k.next(t, "POST /2010-04-01/Accounts/AC123/Messages.json")
+		require.Equal(t, "application/x-www-form-urlencoded", r.Header.Get("Content-Type"))
+		require.Equal(t, "From=%2B15550100&To=%2B15550101&Body=R%26D+%3D+fun&MediaUrl=a.png&MediaUrl=b.png", r.body)
+	})
+
+	t.Run("a trailing slash", func(t *testing.T) {
+		k.apply(t, "devices", k.standIn)
+		k.send(t, "devices", `{"id":7,"status":"active"}`)
+		require.Equal(t, `{"status":"active"}`, k.next(t, "PATCH /api/devices/7/").body)
 	})
 
 	t.Run("a Lambda function URL", func(t *testing.T) {
