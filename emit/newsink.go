@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"penstock/emit/file"
+	"penstock/emit/sink"
 	"penstock/emit/stdout"
 	"penstock/emit/webhook"
 	"penstock/internal/delivery"
@@ -94,15 +95,27 @@ func (d SinkDeps) takeTurn(ctx context.Context) (end func(), err error) {
 
 // NewSink creates the sink for an emitter, behind its transform. It does not connect to a webhook's destination.
 func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
-	s, err := sinkOfKind(e, deps)
+	inner, err := sinkOfKind(e, deps)
 	if err != nil {
 		return nil, err
 	}
-	s = withPostponing(withTransform(s, &e, deps), &e, deps)
-	if deps.Trace == nil {
-		return s, nil
+
+	s := withPostponing(withTransform(inner, &e, deps), &e, deps)
+	if deps.Trace != nil {
+		s = deps.Trace(s, deps.Sender, e.Name)
 	}
-	return deps.Trace(s, deps.Sender, e.Name), nil
+
+	if holder, ok := inner.(sink.CredentialHolder); ok {
+		return sinkWithCredentials{s, holder}, nil
+	}
+	return s, nil
+}
+
+// sinkWithCredentials exposes the credentials of the innermost sink, so that no wrapper has to pass the call on. Only
+// webhooks hold credentials, and they join no batches.
+type sinkWithCredentials struct {
+	Sink
+	sink.CredentialHolder
 }
 
 func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {

@@ -83,10 +83,12 @@ func (r *runner) status(now time.Time) Status {
 //
 // The breaker's probe, every stuck batch and one other retry are due at once. The remaining retries follow once one of
 // them succeeds, so that a mistaken operator does not use up their budgets. A batch that was rate-limited keeps its time.
+// The sink's token is dropped first, because the fix may be a permission that only a new token carries.
 func (c *Control) RetryAll(ctx context.Context) (stuck int, probe bool, err error) {
 	done := make(chan struct{})
 	err = c.call(ctx, func(r *runner) {
 		defer close(done)
+		r.deps.Target.DropCredentials()
 		now := time.Now()
 		probe = r.deps.Target.ProbeNow(now)
 		stuck = r.mode.retryAll(now)

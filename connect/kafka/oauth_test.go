@@ -75,3 +75,23 @@ func TestAFailingTokenServerGetsOneRequestForManyLoginsAndShowsNoToken(t *testin
 		require.EqualValues(t, 1, requests.Load())
 	}
 }
+
+func TestALoginWaitsForTheSuccessorOfAnExpiredTokenInAnyFormat(t *testing.T) {
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) == 1 {
+			fmt.Fprint(w, "access_token=expired&expires_in=0")
+			return
+		}
+		fmt.Fprint(w, `{"access_token":"fresh","expires_in":3599.5}`)
+	}))
+	t.Cleanup(server.Close)
+	source := &tokenSource{TokenURL: server.URL, ClientID: "id", ClientSecret: "secret"}
+
+	for range 3 {
+		token, err := source.get(t.Context(), nil)
+		require.NoError(t, err)
+		require.Equal(t, "fresh", token)
+	}
+	require.EqualValues(t, 2, requests.Load())
+}

@@ -31,6 +31,12 @@ type Joiner interface {
 	JoinsBatches() bool
 }
 
+// CredentialHolder is implemented by a Sink that keeps credentials, such as a token, between attempts.
+type CredentialHolder interface {
+	// DropCredentials makes the next attempt sign in again. It must not block, and must be safe for concurrent use.
+	DropCredentials()
+}
+
 // Delivery is one event for one emitter.
 type Delivery struct {
 	// Seq is the channel sequence number, Position where the event was first committed.
@@ -142,8 +148,8 @@ type Prior struct {
 type Result struct {
 	// OK means delivered; the other fields are then for information.
 	OK bool
-	// NotMade means that nothing was sent, because this node lacked a resource such as a file descriptor. It
-	// does not count as an attempt, and is retried shortly.
+	// NotMade means that nothing was sent, because this node lacked a resource such as a file descriptor or the next
+	// token. It does not count as an attempt, and is retried shortly.
 	NotMade bool
 	// Unsent means that no request could be built from the events. It counts against the batch, but says nothing about
 	// the destination. A failure of a proxy or a token server is not Unsent, because it concerns every batch.

@@ -56,6 +56,13 @@ func (t *Target) JoinsBatches() bool {
 	return ok && joiner.JoinsBatches()
 }
 
+// DropCredentials makes the next attempt of any sender sign in again, if the sink keeps credentials.
+func (t *Target) DropCredentials() {
+	if holder, ok := t.sink.(sink.CredentialHolder); ok {
+		holder.DropCredentials()
+	}
+}
+
 // Permit is the right to make one attempt. The holder must call End once, whether it has called Send or not.
 type Permit struct {
 	target *Target

@@ -21,6 +21,7 @@ import (
 
 	"penstock/internal/awsconfig"
 	"penstock/internal/spec"
+	"penstock/plugin/signin"
 )
 
 // ErrNodeRole means that a webhook asks for the node's own AWS credentials, which the node does not allow.
@@ -91,11 +92,19 @@ func (a *awsSignIn) nodeKeys(ctx context.Context) (*credential, error) {
 	if err != nil {
 		return nil, errors.New("the node finds no AWS credentials of its own")
 	}
-	got := &credential{keyID: keys.AccessKeyID, secretKey: keys.SecretAccessKey, token: keys.SessionToken}
+	got := &credential{keyID: keys.AccessKeyID, secretKey: keys.SecretAccessKey, token: keys.SessionToken, life: signin.AssumedLife}
 	if keys.CanExpire {
-		got.expires = keys.Expires
+		got.life = lifeUntil(keys.Expires)
 	}
 	return got, nil
+}
+
+// lifeUntil takes the zero time for an unknown expiry. It trusts this node's clock, as every signature for AWS does.
+func lifeUntil(expiry time.Time) time.Duration {
+	if expiry.IsZero() {
+		return signin.AssumedLife
+	}
+	return time.Until(expiry)
 }
 
 // stsCodes are the errors of AssumeRole that say what to fix.
@@ -124,8 +133,10 @@ func (a *awsSignIn) assumeRole(ctx context.Context, x *exchange, keys *credentia
 		return nil, x.failure("", "")
 	}
 	got := &credential{
-		keyID: aws.ToString(out.Credentials.AccessKeyId), secretKey: aws.ToString(out.Credentials.SecretAccessKey),
-		token: aws.ToString(out.Credentials.SessionToken), expires: aws.ToTime(out.Credentials.Expiration),
+		keyID:     aws.ToString(out.Credentials.AccessKeyId),
+		secretKey: aws.ToString(out.Credentials.SecretAccessKey),
+		token:     aws.ToString(out.Credentials.SessionToken),
+		life:      lifeUntil(aws.ToTime(out.Credentials.Expiration)),
 	}
 	if got.keyID == "" || got.secretKey == "" || !got.usable() {
 		return nil, x.failure("", "")

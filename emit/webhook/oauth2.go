@@ -3,15 +3,13 @@ package webhook
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
-	"golang.org/x/oauth2"
-	"golang.org/x/oauth2/clientcredentials"
-
 	"penstock/internal/spec"
+	"penstock/plugin/signin"
 )
 
 // oauth2SignIn sends a bearer token, which it gets by the client credentials grant.
@@ -27,27 +25,29 @@ func newOAuth2(s *Sink, cfg Config) (*oauth2SignIn, error) {
 }
 
 func (o *oauth2SignIn) credential(ctx context.Context, t *target) (*credential, error) {
-	client := clientcredentials.Config{
-		TokenURL: o.spec.TokenURL, ClientID: o.spec.ClientID, ClientSecret: o.spec.ClientSecret, Scopes: o.spec.Scopes,
-		EndpointParams: url.Values{},
-		AuthStyle:      oauth2.AuthStyleInHeader, // without a style, the library sends the secret in both ways
+	grant := signin.Grant{
+		TokenURL:     o.spec.TokenURL,
+		ClientID:     o.spec.ClientID,
+		ClientSecret: o.spec.ClientSecret,
+		Scopes:       o.spec.Scopes,
+		Params:       make(map[string]string, len(o.spec.Params)),
+		SecretInBody: o.spec.Style == spec.StylePost,
 	}
-	if o.spec.Style == spec.StylePost {
-		client.AuthStyle = oauth2.AuthStyleInParams
-	}
-	if err := o.sink.expand(ctx, t, &client.ClientID, &client.ClientSecret); err != nil {
+	if err := o.sink.expand(ctx, t, &grant.ClientID, &grant.ClientSecret); err != nil {
 		return nil, err
 	}
 	for name, value := range o.spec.Params {
 		if err := o.sink.expand(ctx, t, &value); err != nil {
 			return nil, err
 		}
-		client.EndpointParams.Set(name, value)
+		grant.Params[name] = value
 	}
-	inputs := strings.Join([]string{client.ClientID, client.ClientSecret, client.EndpointParams.Encode()}, "\x00")
+
+	// Package fmt prints a map in the order of its keys, so the same secrets give the same text.
+	inputs := fmt.Sprintf("%q %q %q", grant.ClientID, grant.ClientSecret, grant.Params)
 	x := o.server.newExchange(t)
 	return o.sink.credentials.get(ctx, o.server.name, inputs, func(ctx context.Context) (*credential, error) {
-		return fetchToken(ctx, x, &client)
+		return fetchToken(ctx, x, &grant)
 	})
 }
 
@@ -57,20 +57,19 @@ var oauth2Codes = []string{
 	"invalid_target", "access_denied", "server_error", "temporarily_unavailable",
 }
 
-// fetchToken uses no TokenSource, which would keep its first context, and a token without an expiry for ever.
-func fetchToken(ctx context.Context, x *exchange, client *clientcredentials.Config) (*credential, error) {
-	token, err := client.Token(context.WithValue(ctx, oauth2.HTTPClient, x.client()))
-	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		// The rest of the body stays out, because it may have a token that the scrubber does not know.
-		if slices.Contains(oauth2Codes, rejected.ErrorCode) {
-			return nil, x.failure(rejected.ErrorCode, rejected.ErrorDescription)
+func fetchToken(ctx context.Context, x *exchange, grant *signin.Grant) (*credential, error) {
+	token, life, err := grant.Token(ctx, x)
+	if rejected, ok := errors.AsType[*signin.Rejection](err); ok {
+		if slices.Contains(oauth2Codes, rejected.Code) {
+			return nil, x.failure(rejected.Code, rejected.Description)
 		}
-		return nil, x.failure("", strings.TrimSpace(rejected.ErrorCode+" "+rejected.ErrorDescription))
+		return nil, x.failure("", strings.TrimSpace(rejected.Code+" "+rejected.Description))
 	}
 	if err != nil {
 		return nil, x.failure("", "")
 	}
-	got := &credential{token: token.AccessToken, expires: token.Expiry}
+
+	got := &credential{token: token, life: life}
 	if !got.usable() {
 		return nil, x.failure("", "")
 	}

@@ -15,6 +15,7 @@ import (
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
+	"penstock/plugin/signin"
 )
 
 // signIn is a way to prove to the destination who sends: OAuth2, or AWS Signature V4.
@@ -53,6 +54,10 @@ func (s *Sink) authorize(ctx context.Context, t target, req *http.Request) (_ ta
 func withoutCredentials(err error) sink.Result {
 	if vfs.NoDescriptor(err) {
 		return sink.NoDescriptor
+	}
+	if errors.Is(err, signin.ErrBetweenCredentials) {
+		// This is the normal end of a token at some providers, so it must not use up a retry.
+		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: err.Error()}
 	}
 	return sink.Result{Class: delivery.ClassAuth, Reason: err.Error(), Body: foreign.In(err)}
 }
@@ -121,6 +126,11 @@ func (i *issuer) newExchange(t *target) *exchange {
 	x := &exchange{issuer: i, pems: t.pems, secrets: target{proxy: i.pool.dialer.proxy}}
 	for name, value := range t.secrets {
 		x.secrets.hide(name, value)
+
+		// Requests to an issuer are forms, and the scrubber hides a secret only in an encoding that it knows.
+		if encoded := url.QueryEscape(value); encoded != value {
+			x.secrets.hide("[encoded "+name+"]", encoded)
+		}
 	}
 	return x
 }
@@ -170,7 +180,7 @@ func (x *exchange) failure(code, words string) error {
 	case x.pool.dialer.forwards:
 		reason += " (or the proxy " + x.pool.dialer.proxy.address + " did)"
 	}
-	x.secrets.credential = x.sink.credentials.latest()
+	x.secrets.credential = x.sink.credentials.Latest()
 	return x.secrets.scrub(words).Quote(errors.New(reason))
 }
 

@@ -20,6 +20,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
+	"penstock/plugin/signin"
 )
 
 const clientSecret = "s3cret+of/the&client"
@@ -112,7 +113,7 @@ func deliverAtOnce(t *testing.T, s *Sink, attempts int) {
 }
 
 func TestATokenIsSharedAndRenewedOnlyByAttempts(t *testing.T) {
-	for expiry, life := range map[string]time.Duration{`,"expires_in":100`: 100 * time.Second, "": 5 * time.Minute, `,"expires_in":-5`: time.Second} {
+	for expiry, life := range map[string]time.Duration{`,"expires_in":100`: 100 * time.Second, "": 5 * time.Minute} {
 		bubble.Test(t, func(t *testing.T) {
 			r := newOAuth2Rig(t, expiry)
 			deliverAtOnce(t, r.Sink, 50)
@@ -159,12 +160,12 @@ func TestA401DropsOnlyItsOwnTokenAndAtMostEveryTenSeconds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newOAuth2Rig(t, "")
 		r.sends(1)
-		first := r.credentials.latest()
+		first := r.credentials.Latest()
 		r.api.respond(withJSON(401, ""))
 		require.Equal(t, delivery.ClassAuth, deliverOne(t, r.Sink).Class, "whatever the expression says")
 		r.sends(2)
 		r.sends(2)
-		time.Sleep(dropPause)
+		time.Sleep(signin.DropPause)
 		r.credentials.drop(first) // a slow attempt
 		r.sends(2)
 		r.sends(3)
@@ -217,6 +218,9 @@ func TestAFailedTokenRequestHasTheClassAuthAndShowsNoSecret(t *testing.T) {
 	}{
 		{withJSON(401, `{"error":"invalid_client","error_description":"not `+clientSecret+`"}`), "401 Unauthorized (invalid_client)", "not ${env:S}"},
 		{withJSON(400, `{"error":"own words"}`), "400 Bad Request", "own words"},
+		{withJSON(200, `{"error":"invalid_scope","error_description":"no such scope"}`), "200 OK (invalid_scope)", "no such scope"},
+		{withJSON(200, `error=invalid_client&error_description=who`), "200 OK (invalid_client)", "who"},
+		{withJSON(200, `{"error":{"message":"own words"}}`), unusable, "own words"},
 		{withJSON(500, `{"access_token":"hush"}`), "500 Internal Server Error", ""},
 		{withJSON(200, `{"token":"hush"}`), unusable, ""},
 		{withJSON(200, `hush`), unusable, ""},

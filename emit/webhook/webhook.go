@@ -127,7 +127,8 @@ func New(cfg Config) (*Sink, error) {
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}
-	s.credentials.timeout = s.timeout
+	s.credentials.Timeout = s.timeout
+	s.credentials.TimeoutCause = errTimeout
 	if err := s.prepareSignIn(cfg); err != nil {
 		return nil, fmt.Errorf("webhook: %w", err)
 	}
@@ -182,7 +183,7 @@ func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Tim
 
 // Close closes idle connections, and ends a request for a token.
 func (s *Sink) Close() error {
-	s.credentials.close()
+	s.credentials.Close()
 	s.pool.closeIdle()
 	return nil
 }
