@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"penstock/internal/delivery"
@@ -67,18 +68,27 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 	case err == nil && to != "":
 		p.conclude(m, delivery.Moved, "to the queue "+to)
 	case p.run.parks(m.trackedBatch):
-		p.park(m)
+		p.park(m, spentReason(m, err))
 	default:
 		out := m.newOutcome(p.cfg.Now())
-		out.Reason = m.reason
-		if err != nil {
-			out.Reason = oneLine(m.reason + "; no redrive: " + err.Error())
-		}
+		out.Reason = spentReason(m, err)
 		m.id = b.ID
 		p.run.memory.load(m.trackedBatch, b.Deliveries)
 		p.run.letters.add(m.trackedBatch, delivery.Dead, delivery.ClassLease, cause, out)
 	}
 	p.giveUpFailure = nil
+}
+
+// spentReason says how the last receive of m ended, and why its redrive has failed, if redriveErr is set.
+func spentReason(m *message, redriveErr error) string {
+	const separator = "; no redrive: "
+
+	// A message that an earlier Run has parked still has the failure of that Run's redrive in its reason.
+	reason, _, _ := strings.Cut(m.reason, separator)
+	if redriveErr == nil {
+		return reason
+	}
+	return oneLine(reason + separator + redriveErr.Error())
 }
 
 func (p *pull) giveUpLater(m *message, err error) {
@@ -91,9 +101,9 @@ func (p *pull) giveUpLater(m *message, err error) {
 }
 
 // park makes m a stuck batch, which operators can retry or discard like that of any emitter.
-func (p *pull) park(m *message) {
+func (p *pull) park(m *message, reason string) {
 	p.setState(m, parked)
-	p.note(m, Outcome{Class: delivery.ClassTransient, Reason: m.reason, Head: m.position, Parked: true})
+	p.note(m, Outcome{Class: delivery.ClassTransient, Reason: reason, Head: m.position, Parked: true})
 	p.run.memory.unload(m.trackedBatch)
 	p.run.stuck[m.trackedBatch] = stuckParked
 	p.parkedList = append(p.parkedList, m.trackedBatch)

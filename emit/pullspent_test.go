@@ -65,7 +65,7 @@ func TestARedriveMovesASpentEventUnlessTheOtherQueueIsGone(t *testing.T) {
 		"moved":                   {spec.OrderNone, nil, delivery.Moved, "to the queue R"},
 		"moved instead of parked": {spec.OrderTotal, nil, delivery.Moved, "to the queue R"},
 		"dead":                    {spec.OrderNone, ErrNoQueue, delivery.Dead, spentLeaseReason + "; no redrive: no such queue"},
-		"parked":                  {spec.OrderTotal, ErrNoQueue, delivery.Failed, spentLeaseReason},
+		"parked":                  {spec.OrderTotal, ErrNoQueue, delivery.Failed, spentLeaseReason + "; no redrive: no such queue"},
 	} {
 		queueCase(t, name, func(t *testing.T, q *queueHarness) {
 			q.cfg.Order, q.cfg.Emitter.Queue.Redrive, q.redriveErr = c.order, "R", c.err
@@ -76,6 +76,18 @@ func TestARedriveMovesASpentEventUnlessTheOtherQueueIsGone(t *testing.T) {
 			require.Nil(t, q.status().LastFailure)
 		})
 	}
+}
+
+func TestAParkedEventNamesTheFailureOfItsRedriveOnceUnderEachOwner(t *testing.T) {
+	queueTest(t, func(t *testing.T, q *queueHarness) {
+		q.cfg.Order, q.cfg.Emitter.Queue.Redrive, q.redriveErr = spec.OrderTotal, "R", ErrNoQueue
+		q.spend(1)
+
+		q.run()
+		q.pass(time.Second)
+
+		require.Equal(t, spentLeaseReason+"; no redrive: no such queue", q.lastOutcome().Reason)
+	})
 }
 
 func TestASpentEventThatCannotLeaveIsTriedEverySecondAndShowsInTheStatus(t *testing.T) {

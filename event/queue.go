@@ -20,6 +20,8 @@ const (
 	ExtensionCopy = ExtensionQueue + "copy"
 	// ExtensionSender names the caller that has sent a message through the SQS port. No other event has it.
 	ExtensionSender = ExtensionQueue + "sender"
+	// ExtensionAWSTrace is the AWSTraceHeader of a message.
+	ExtensionAWSTrace = ExtensionQueue + "awstrace"
 	// A copy keeps the message id of its original, and the time of that commit in Unix milliseconds.
 	ExtensionMessageID = ExtensionQueue + "id"
 	ExtensionSent      = ExtensionQueue + "sent"

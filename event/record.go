@@ -63,13 +63,13 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	dst = appendString(dst, e.DataSchema)
 	count := len(e.Extensions)
 	for _, x := range e.Extensions {
-		if !identity && isTrace(x.Name) {
+		if !identity && variesBetweenRetries(x.Name) {
 			count--
 		}
 	}
 	dst = binary.AppendUvarint(dst, uint64(count))
 	for _, x := range e.Extensions {
-		if !identity && isTrace(x.Name) {
+		if !identity && variesBetweenRetries(x.Name) {
 			continue
 		}
 		dst = append(dst, byte(x.Kind))
@@ -78,6 +78,9 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	}
 	return dst
 }
+
+// variesBetweenRetries reports whether an extension belongs to the trace of a request, and not to the event's content.
+func variesBetweenRetries(name string) bool { return isTrace(name) || name == ExtensionAWSTrace }
 
 func appendString(dst []byte, s string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)

@@ -15,6 +15,7 @@ import (
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
 	"penstock/node/config"
+	"penstock/node/sqs"
 )
 
 func TestEachRoleMayDoOnlyItsActions(t *testing.T) {
@@ -135,6 +136,88 @@ func TestABadEntryOfABatchFailsAlone(t *testing.T) {
 		require.Equal(t, []string{"1 InvalidParameterValue", "2 InvalidMessageContents", "4 InvalidMessageContents", "5 MissingParameter", "6 InvalidParameterValue"}, failed)
 		q.gets(1, "1", "2")
 	})
+}
+
+func TestAFIFOBatchWithBadOrderParametersIsRejectedAsAWhole(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q = q.on("q.fifo")
+		q.must("CreateQueue", withAttribute("FifoQueue", "true"))
+		good := params{"Id": "good", "MessageBody": "b", "MessageGroupId": "g", "MessageDeduplicationId": "2"}
+
+		for want, bad := range map[string]params{
+			"MessageDeduplicationId": {"MessageGroupId": "g"},
+			"MissingParameter":       {"MessageDeduplicationId": "1"},
+			"MessageGroupId":         {"MessageGroupId": "a b", "MessageDeduplicationId": "1"},
+			"DelaySeconds":           {"MessageGroupId": "g", "MessageDeduplicationId": "1", "DelaySeconds": 5},
+		} {
+			bad["Id"], bad["MessageBody"] = "bad", "a"
+			q.rejects(want, "SendMessageBatch", params{"Entries": []params{bad, good}})
+			q.rejects(want, "SendMessageBatch", params{"Entries": []params{good, bad}})
+		}
+		require.Equal(t, "0 0 0", q.counts())
+	})
+}
+
+func TestNoEntryOfABatchOvertakesAFailedOneOfItsGroup(t *testing.T) {
+	for name, c := range map[string]struct {
+		order, badBody string
+		failed, stored []string
+	}{
+		"a forbidden character": {"key", "\x01", []string{"1", "3"}, []string{"0", "2"}},
+		"against the schema":    {"key", "{}", []string{"1", "3"}, []string{"0", "2"}},
+		"total order":           {"total", "{}", []string{"1", "2", "3"}, []string{"0"}},
+		"no order":              {"none", "{}", []string{"1"}, []string{"0", "2", "3"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withQueues(t, 1, func(t *testing.T, q queues) {
+				q.declare(`"schema":{"type":"integer"},"order":"`+c.order+`"`, "")
+				entries := []params{
+					{"Id": "0", "MessageBody": "0", "MessageGroupId": "a"},
+					{"Id": "1", "MessageBody": c.badBody, "MessageGroupId": "a"},
+					{"Id": "2", "MessageBody": "2", "MessageGroupId": "b"},
+					{"Id": "3", "MessageBody": "3", "MessageGroupId": "a"},
+				}
+
+				var failed []string
+				for _, f := range q.must("SendMessageBatch", params{"Entries": entries}).Failed {
+					failed = append(failed, f.ID)
+				}
+				require.Equal(t, c.failed, failed)
+				q.ack(q.gets(30, c.stored...)...)
+				q.gets(30)
+			})
+		})
+	}
+}
+
+func TestAFIFOGroupGoesOnWhenItsRedriveFails(t *testing.T) {
+	for name, breakRedrive := range map[string]func(target queues){
+		"the target is deleted": func(target queues) { target.must("DeleteQueue", nil) },
+		"the target denies it": func(target queues) {
+			target.must("SetQueueAttributes", withAttribute("RedriveAllowPolicy", `{"redrivePermission":"denyAll"}`))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withQueues(t, 1, func(t *testing.T, q queues) {
+				source, target := q.on("q.fifo"), q.on("dead.fifo")
+				target.must("CreateQueue", withAttribute("FifoQueue", "true"))
+				source.must("CreateQueue", params{"Attributes": params{
+					"FifoQueue":                 "true",
+					"ContentBasedDeduplication": "true",
+					"RedrivePolicy":             `{"deadLetterTargetArn":"` + arnPrefix + `dead.fifo","maxReceiveCount":1}`,
+				}})
+				breakRedrive(target)
+
+				source.send("a1")
+				source.gets(0, "a1")
+				source.send("a2")
+				time.Sleep(2 * time.Second)
+
+				source.gets(30, "a2")
+				require.EqualValues(t, 1, q.ledger(sqs.ChannelOf("q.fifo"))[0].Dead)
+			})
+		})
+	}
 }
 
 func TestADrainingQueueTakesNoMessage(t *testing.T) {

@@ -39,3 +39,15 @@ func DeriveKey(doc any, pointers []string) (string, error) {
 	}
 	return strings.Join(parts, "/"), nil
 }
+
+// MayShareOrder reports whether the channel may have to keep two events in order, given the keys that they arrived with.
+// An empty key is unknown if key_from has yet to derive it.
+func (c *Channel) MayShareOrder(key, otherKey string) bool {
+	switch {
+	case c.Order != OrderKey:
+		return c.Order == OrderTotal
+	case key == "" || otherKey == "":
+		return len(c.KeyFrom) > 0
+	}
+	return key == otherKey
+}

@@ -15,8 +15,8 @@ import (
 // Enqueue is Accept for events that are addressed to the same queue. The entrance has parsed them without Body, and has
 // left out that many malformed ones. Enqueue may overwrite the elements of events.
 //
-// An event that violates the channel's spec fails alone. invalid then has its violation at its index, and the receipt
-// describes only the other events. Otherwise invalid is nil.
+// An event that violates the channel's spec fails, and so do the later ones that would overtake it. invalid then has their
+// violations at their indexes, and the receipt describes only the other events. Otherwise invalid is nil.
 func (r *Request) Enqueue(
 	ctx context.Context, ch fsm.ChannelInfo, events []event.Event, malformed int,
 ) (receipt Receipt, invalid []*intake.Violation, err error) {
@@ -42,6 +42,13 @@ func (r *Request) Enqueue(
 
 // enqueueValid leaves out one invalid event after the other, and commits the rest together.
 func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events []event.Event) (Receipt, []*intake.Violation, error) {
+	// The keys are noted first, because a check may derive some of them before it fails.
+	keys := make([]string, len(events))
+	indexes := make([]int, len(events)) // of the remaining events, in the request
+	for i := range events {
+		keys[i], indexes[i] = events[i].OrderKey(), i
+	}
+
 	var invalid []*intake.Violation
 	for len(events) > 0 {
 		receipt, err := s.enqueue(ctx, command.Request{}, ch, events, intake.FollowSpec)
@@ -49,17 +56,26 @@ func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events [
 		if !violates {
 			return receipt, invalid, err
 		}
+
 		if invalid == nil {
-			invalid = make([]*intake.Violation, len(events))
+			invalid = make([]*intake.Violation, len(keys))
 		}
-		index := v.Ordinal
-		for i := 0; i <= index; i++ { // the ordinal ignores the events that were left out before
-			if invalid[i] != nil {
-				index++
+		failed := indexes[v.Ordinal]
+		invalid[failed] = v
+
+		// The sender may fix the event and send it again, which must not put it behind its successors.
+		for _, later := range indexes[v.Ordinal+1:] {
+			if ch.Spec.MayShareOrder(keys[failed], keys[later]) {
+				invalid[later] = &intake.Violation{Ordinal: later, Field: "key", Reason: "it would overtake an earlier entry that has failed"}
 			}
 		}
-		invalid[index] = v
-		events = slices.Delete(events, v.Ordinal, v.Ordinal+1)
+
+		for i := len(events) - 1; i >= 0; i-- {
+			if invalid[indexes[i]] != nil {
+				events = slices.Delete(events, i, i+1)
+				indexes = slices.Delete(indexes, i, i+1)
+			}
+		}
 	}
 	return Receipt{}, invalid, nil
 }

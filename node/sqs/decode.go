@@ -34,6 +34,7 @@ type Request struct {
 	path       string
 	invocation string // the same in each retry by an SDK
 	trace      event.Trace
+	awsTrace   string // for the messages that have no AWSTraceHeader of their own
 }
 
 // parameters are those of all actions, under their names in JSON. Like SQS, it ignores others.
@@ -76,7 +77,7 @@ func speaksJSON(r *http.Request) bool { return len(r.Header[targetHeader]) > 0 }
 
 // Decode parses a request. It may overwrite body, and the result does not share it. The error is an *Error.
 func Decode(r *http.Request, body []byte) (q *Request, err error) {
-	q = &Request{path: r.URL.Path, trace: event.TraceOfHeader(r.Header)}
+	q = &Request{path: r.URL.Path, trace: event.TraceOfHeader(r.Header), awsTrace: awsTraceOf(r.Header)}
 	q.invocation = cmp.Or(r.Header.Get("Amz-Sdk-Invocation-Id"), r.Header.Get("Aws-Sdk-Invocation-Id")) // the second is that of PHP
 	switch {
 	case r.Method != http.MethodPost && r.Method != http.MethodGet:
@@ -94,6 +95,15 @@ func Decode(r *http.Request, body []byte) (q *Request, err error) {
 		return nil, InvalidValue.Errorf("%s has %d bytes, more than the limit of %d", q.Action, len(body), maxOtherBytes)
 	}
 	return q, nil
+}
+
+// awsTraceOf ignores a header that a message cannot hold, because a proxy may have added it without the sender's knowledge.
+func awsTraceOf(header http.Header) string {
+	value := header.Get("X-Amzn-Trace-Id")
+	if forbiddenAt(value) >= 0 || !event.FitsAttribute(value) {
+		return ""
+	}
+	return value
 }
 
 // Sends reports whether the request brings messages.

@@ -40,6 +40,7 @@ func newQueue(name string) Queue {
 		e.Queue.PerKey = spec.MaxReceive
 		c.Order = spec.OrderKey
 		c.OnMissingKey = spec.MissingKeyReject
+		c.OnKeyFailure = "skip" // an SQS client has no call that would free a parked group
 		c.Dedup = spec.Dedup{Window: fifoWindow, OnFull: spec.OnFullReject}
 	}
 	return Queue{Queue: e.Queue, Emitter: &e, Channel: c}

@@ -10,12 +10,9 @@ import (
 	"penstock/internal/spec"
 )
 
-// A message is stored as an event whose data is its body (docs/internals/format/queue.md). These extensions and
-// event.ExtensionSender have the rest.
-const (
-	extensionAttributes = event.ExtensionQueue + "attributes"
-	extensionTrace      = event.ExtensionQueue + "awstrace"
-)
+// extensionAttributes holds the attributes of a message, which is stored as an event whose data is its body
+// (docs/internals/format/queue.md).
+const extensionAttributes = event.ExtensionQueue + "attributes"
 
 // withAttributes is the content type of a message whose attributes do not fit an extension. Its data is
 //

@@ -62,7 +62,7 @@ func (c *call) systemAttributes(l *Leased) attributeMap {
 		"SentTimestamp":                    strconv.FormatInt(l.Sent.UnixMilli(), 10),
 		"SenderId":                         cmp.Or(extension(event.ExtensionSender), account),
 		"MessageGroupId":                   l.Event.OrderKey(),
-		traceAttribute:                     extension(extensionTrace),
+		traceAttribute:                     extension(event.ExtensionAWSTrace),
 	}
 	if c.queue.FIFO() {
 		all["SequenceNumber"], all["MessageDeduplicationId"] = sequenceNumber(l.Position), cmp.Or(extension(event.ExtensionDedup), l.ID)

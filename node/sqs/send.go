@@ -23,12 +23,18 @@ func (e *entry) size() int { return len(e.MessageBody) + e.MessageAttributes.siz
 
 // send commits the valid entries in one request.
 func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error) {
+	if err := c.checkFIFOBatch(entries); err != nil {
+		// The empty send checks the caller's role, and charges its quota for the malformed messages.
+		_, denied := c.engine.Send(ctx, c.queue, nil, len(entries))
+		return nil, cmp.Or(denied, err)
+	}
+
 	results, events := make([]entryResult, len(entries)), make([]event.Event, 0, len(entries))
 	var valid []*entryResult
 	key := c.engine.IDKey(c.queue)
 	for i := range entries {
 		m, r := &entries[i], &results[i]
-		if r.err = cmp.Or(c.checkContent(m), c.checkOrder(m)); r.err != nil {
+		if r.err = cmp.Or(c.checkContent(m), c.checkOrder(m), c.checkOvertaking(m, entries[:i], results)); r.err != nil {
 			continue
 		}
 		body := []byte(m.MessageBody)
@@ -49,6 +55,30 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 		}
 	}
 	return results, err
+}
+
+// checkFIFOBatch rejects a whole batch if one entry has wrong parameters for a FIFO queue, as SQS does.
+func (c *call) checkFIFOBatch(entries []entry) error {
+	if !c.queue.FIFO() || c.Action != "SendMessageBatch" {
+		return nil
+	}
+	for i := range entries {
+		if err := c.checkOrder(&entries[i]); err != nil {
+			return KindOf(err).Errorf("entry %s: %v", entries[i].ID, err)
+		}
+	}
+	return nil
+}
+
+// checkOvertaking fails m if an earlier entry of its group has failed. Otherwise a sender that fixes that entry and
+// sends it again would reverse the group.
+func (c *call) checkOvertaking(m *entry, earlier []entry, results []entryResult) error {
+	for i := range earlier {
+		if results[i].err != nil && c.queue.Channel.MayShareOrder(earlier[i].MessageGroupID, m.MessageGroupID) {
+			return InvalidValue.Errorf("the message would overtake the entry %s, which has failed", earlier[i].ID)
+		}
+	}
+	return nil
 }
 
 func (c *call) checkContent(m *entry) error {
@@ -101,7 +131,7 @@ func (c *call) eventOf(m *entry, body []byte) event.Event {
 	e.SetOwn(event.ExtensionQueue, c.queue.Emitter.Name)
 	e.SetOwn(event.ExtensionDelay, strconv.Itoa(wholeSeconds(spec.Duration(seconds(m.DelaySeconds, c.queue.Emitter.Delay)))))
 	e.SetOwn(event.ExtensionSender, c.Caller)
-	e.SetOwn(extensionTrace, m.MessageSystemAttributes[traceAttribute].StringValue)
+	e.SetOwn(event.ExtensionAWSTrace, cmp.Or(m.MessageSystemAttributes[traceAttribute].StringValue, c.awsTrace))
 	pack(&e, body, m.MessageAttributes.asSent())
 	return e
 }

@@ -250,3 +250,47 @@ func TestTagsAndTheChangesOfATemporaryQueueAreRoutine(t *testing.T) {
 		require.True(t, isRoutine(func(q Queue) { q.SQS.Tags["alive"] = "now" }))
 	})
 }
+
+// sendWithTraceHeader returns the events that a request with this X-Amzn-Trace-Id stores.
+func sendWithTraceHeader(t *testing.T, header, action, body string) []Leased {
+	r := post(action)
+	r.Header.Set("X-Amzn-Trace-Id", header)
+	q, err := Decode(r, []byte(body))
+	require.NoError(t, err)
+
+	e := &echo{t: t}
+	_, err = q.Do(t.Context(), e)
+	require.NoError(t, err)
+	return e.sent
+}
+
+func TestTheTraceHeaderOfAWSBecomesTheAttributeOfMessagesWithoutOne(t *testing.T) {
+	const batch = `{"Entries":[{"Id":"a","MessageBody":"a"},
+		{"Id":"b","MessageBody":"b","MessageSystemAttributes":{"AWSTraceHeader":{"DataType":"String","StringValue":"Root=own"}}}]}`
+	received := func(header, action, body string) (traces []string) {
+		e := &echo{t: t, sent: sendWithTraceHeader(t, header, action, body)}
+		var out struct {
+			Messages []struct{ Attributes map[string]string }
+		}
+		e.serve("ReceiveMessage", `{"MessageSystemAttributeNames":["AWSTraceHeader"]}`, &out)
+		for _, m := range out.Messages {
+			traces = append(traces, m.Attributes[traceAttribute])
+		}
+		return traces
+	}
+
+	require.Equal(t, []string{"Root=1;Sampled=1"}, received("Root=1;Sampled=1", "SendMessage", `{"MessageBody":"a"}`))
+	require.Equal(t, []string{"Root=1", "Root=own"}, received("Root=1", "SendMessageBatch", batch))
+	for _, unfit := range []string{"Root=\xff", "Root=\uFFFF", strings.Repeat("a", event.MaxAttributeBytes+1)} {
+		require.Equal(t, []string{"", "Root=own"}, received(unfit, "SendMessageBatch", batch))
+	}
+}
+
+func TestARetryWithAnotherTraceHeaderIsNoConflict(t *testing.T) {
+	hashWith := func(header string) uint64 {
+		e := sendWithTraceHeader(t, header, "SendMessage", `{"MessageBody":"a"}`)[0].Event
+		e.ServerTime = true // the stored form does not keep this
+		return event.ContentHashOf(e)
+	}
+	require.Equal(t, hashWith("Root=1"), hashWith("Root=2"))
+}
