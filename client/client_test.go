@@ -388,3 +388,10 @@ func TestAStreamIsGivenUpOnlyWhenNothingComes(t *testing.T) {
 		}
 	})
 }
+
+func TestAProblemIsErrConflictOnlyForAReusedID(t *testing.T) {
+	for kind, want := range map[string]bool{apitype.KindReusedID: true, apitype.KindConflict: false} {
+		err := error(&Problem{Problem: apitype.Problem{Type: apitype.ProblemPrefix + kind}})
+		equal(t, want, errors.Is(err, ErrConflict), kind)
+	}
+}

@@ -31,6 +31,11 @@ func (p *Problem) Kind() string {
 	return ""
 }
 
+// Is lets errors.Is find ErrConflict in the response to a request in which every event is a conflict.
+func (p *Problem) Is(target error) bool {
+	return target == ErrConflict && p.Kind() == apitype.KindReusedID
+}
+
 // Error returns the status, the kind and the detail.
 func (p *Problem) Error() string {
 	title := p.Kind()

@@ -29,7 +29,7 @@ type Event struct {
 	ContentType string
 	Subject     string
 	Schema      string // the attribute dataschema
-	// Time is left out if it is zero. The producer sets none, because a retry with another time would be a conflict.
+	// Time is left out if it is zero. A retry may have another time, but the channel keeps the first.
 	Time time.Time
 	// Extensions are further attributes, such as traceparent and tracestate.
 	Extensions map[string]string

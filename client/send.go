@@ -26,6 +26,9 @@ type SendOptions struct {
 // Send makes one ingest request, which commits all of body or none. After a Retryable error, the caller may
 // retry the call if every event has a producer's id or IdempotencyKey is set.
 //
+// An event is not stored if the channel has its id with different content. If that holds for every event, the error
+// is usually ErrConflict. Otherwise the call succeeds, so check the result's Conflicts.
+//
 // Use a Producer instead, unless several events must commit together, or together with a source offset.
 func (c *Client) Send(ctx context.Context, channel string, body []byte, contentType string, o SendOptions) (apitype.SendResult, error) {
 	h := http.Header{}

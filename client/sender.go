@@ -3,10 +3,12 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"penstock/client/apitype"
@@ -102,6 +104,10 @@ func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.S
 		method: http.MethodPost, path: path("channels", s.channel, "events"), query: url.Values{"detail": {"1"}},
 		header: http.Header{"Content-Type": {"application/cloudevents-batch+json"}}, body: body, write: true,
 	})
+	if errors.Is(err, ErrConflict) {
+		// Every event is a conflict. Each ends as it would have in a 200, so its error does not depend on its neighbours.
+		return slices.Repeat([]apitype.SentEvent{{Conflict: true}}, events), nil
+	}
 	if err != nil {
 		return nil, err
 	}

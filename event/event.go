@@ -25,9 +25,6 @@ type Event struct {
 	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not
 	// deduplicated.
 	ServerID bool
-	// ServerTime is true when the receiving node set Time. The content hash then ignores Time, so that a retried
-	// request is no conflict. The log does not store this field.
-	ServerTime bool
 }
 
 // DataKind describes the content of Event.Data.
@@ -85,5 +82,5 @@ func (e *Event) OrderKey() string {
 
 // SetServerTime sets Time to the moment at which a node received the event, in UTC with milliseconds.
 func (e *Event) SetServerTime(t time.Time) {
-	e.Time, e.ServerTime = t.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano), true
+	e.Time = t.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano)
 }

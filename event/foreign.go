@@ -25,7 +25,7 @@ func FromRecord(r Event, lim Limits) Event {
 }
 
 func checkRecord(r Event, lim Limits) (Event, *Error) {
-	e := Event{ServerID: r.ServerID, ServerTime: r.ServerTime}
+	e := Event{ServerID: r.ServerID}
 	if len(r.Data) > lim.EventBytes {
 		return e, tooLarge(lim.EventBytes, "%d bytes, more than the limit of %d for an event", len(r.Data), lim.EventBytes)
 	}

@@ -42,7 +42,7 @@ func recordBound(e *Event) int {
 	return n
 }
 
-// appendAttributes appends all but the data; without identity, id, source and a server's time count as empty, and
+// appendAttributes appends all but the data; without identity, id, source and time count as empty, and
 // the trace context is left out.
 func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	dst = append(dst, byte(e.DataKind))
@@ -54,7 +54,7 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	}
 	dst = appendString(dst, e.Type)
 	dst = appendString(dst, e.Subject)
-	if identity || !e.ServerTime {
+	if identity {
 		dst = appendString(dst, e.Time)
 	} else {
 		dst = append(dst, 0)

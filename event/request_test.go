@@ -189,7 +189,7 @@ func TestHashesNeverChange(t *testing.T) {
 	require.Equal(t, "d5fdbfe6211ae974cf29ca0f946e4124", hex.EncodeToString(key[:]))
 	_, events, _ := goldenEvents()
 	require.Equal(t, uint64(0xb7b41276360564d4), IDHashOf("1"))
-	require.Equal(t, uint64(0x67dd0d6721078a14), ContentHashOf(&events[0]))
+	require.Equal(t, uint64(0x95dcdf21725e3705), ContentHashOf(&events[0]))
 	require.Equal(t, uint64(0xc3d31922c50b1b63), orderKeyOf(&events[0]))
 }
 
@@ -220,13 +220,14 @@ func TestDedupKeysSeparateSourceAndID(t *testing.T) {
 	require.NotEqual(t, DedupKeyOf(testKey, 1, long, "b"), DedupKeyOf(testKey, 1, long, "c"))
 }
 
-func TestContentHashCoversAllButTheIdentity(t *testing.T) {
+func TestContentHashCoversAllButTheIdentityAndTheTime(t *testing.T) {
 	base := Event{ID: "1", Source: "s", Type: "t", Data: []byte("1"), DataKind: DataJSON, DataContentType: "application/json"}
 	same := base
 	same.ID, same.Source, same.ServerID = "2", "r", true
+	same.Time = "2026-01-01T00:00:00Z"
 	require.Equal(t, ContentHashOf(&base), ContentHashOf(&same))
 	for _, change := range []func(e *Event){
-		func(e *Event) { e.Type = "u" }, func(e *Event) { e.Subject = "u" }, func(e *Event) { e.Time = "u" },
+		func(e *Event) { e.Type = "u" }, func(e *Event) { e.Subject = "u" },
 		func(e *Event) { e.DataContentType = "u" }, func(e *Event) { e.DataSchema = "u" }, func(e *Event) { e.Data = []byte("2") },
 		func(e *Event) { e.DataKind = DataText }, func(e *Event) { e.Extensions = []Extension{{Name: "a"}} },
 	} {

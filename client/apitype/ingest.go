@@ -12,14 +12,23 @@ const (
 	HeaderLeader = "Penstock-Leader"
 )
 
-// SendResult is the response to an ingest request, whose events are all committed.
+// SendResult is the response to a committed ingest request. Each of its events is stored, unless it is a conflict.
 type SendResult struct {
-	Index      uint64      `json:"index"` // of the log entry
-	Accepted   int         `json:"accepted"`
-	Duplicates int         `json:"duplicates"`
-	Poisoned   int         `json:"poisoned"`            // invalid, but kept
-	Conflicts  int         `json:"conflicts,omitempty"` // duplicates whose content differs from the original
-	Events     []SentEvent `json:"events,omitempty"`    // only with ?detail=1
+	Index      uint64 `json:"index"` // of the log entry
+	Accepted   int    `json:"accepted"`
+	Duplicates int    `json:"duplicates"`
+	Poisoned   int    `json:"poisoned"`            // invalid, but kept
+	Conflicts  int    `json:"conflicts,omitempty"` // duplicates whose content differs from the original
+	// Conflicting lists the conflicts in the order of the request, up to the first 1,000.
+	Conflicting []ConflictingEvent `json:"conflicting,omitempty"`
+	Events      []SentEvent        `json:"events,omitempty"` // only with ?detail=1
+}
+
+// ConflictingEvent is an event that was not stored, because an event with different content already has its source and id.
+type ConflictingEvent struct {
+	Ordinal     int      `json:"ordinal"` // the number of the event in the request, from 0
+	ID          string   `json:"id"`
+	DuplicateOf Position `json:"duplicate_of"` // the position of the event that is stored
 }
 
 // SentEvent is the result for one event of a request.

@@ -13,6 +13,7 @@ const (
 	KindNotFound        = "not-found"
 	KindGone            = "gone"
 	KindConflict        = "conflict"
+	KindReusedID        = "reused-id"
 	KindPrecondition    = "precondition-failed"
 	KindUnauthorized    = "unauthorized"
 	KindForbidden       = "forbidden"

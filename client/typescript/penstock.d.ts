@@ -15,7 +15,7 @@ export interface Event {
   subject?: string;
   /** The attribute dataschema. */
   schema?: string;
-  /** The producer sets none, because a retry with another time would be a conflict. */
+  /** The producer sets none. A retry may have another time, but the channel keeps the first. */
   time?: Date;
   /** Further attributes, such as traceparent and tracestate. */
   extensions?: Record<string, string>;

@@ -34,7 +34,8 @@ With --source, the offset in the input is committed together with the events, an
 
 A last line without a newline then waits for the next run, unless you use --close.
 
-The exit code is 5 if there was nothing to send.`,
+An event is dropped if the channel already has its id with different content. The rest of the input is still
+sent, and the exit code is then 1. The exit code is 5 if there was nothing to send.`,
 		Args: args(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			var size spec.Size
@@ -117,9 +118,14 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 			"if you did not send it before, another producer is using this source", errNothingSent)
 	case s.Sent == 0:
 		failed = fmt.Errorf("%w: the input is empty", errNothingSent)
-	case s.Conflicts > 0:
-		failed = fmt.Errorf("%d of %d events were dropped, because events with different content already have their ids", s.Conflicts, s.Sent)
 	}
+
+	// Report conflicts beside any other failure, because a run that resumes from the offset will not see them again.
+	if s.Conflicts > 0 {
+		dropped := fmt.Errorf("%d of %d events were dropped, because events with different content already have their ids", s.Conflicts, s.Sent)
+		failed = errors.Join(failed, dropped)
+	}
+
 	return errors.Join(failed, a.print(s, func(w io.Writer) {
 		row(w, "SENT", "ACCEPTED", "DUPLICATES", "POISONED", "RETRIES", "UNKNOWN", "LAST INDEX")
 		row(w, s.Sent, s.Accepted, s.Duplicates, s.Poisoned, s.Retries, s.Unknown, s.LastIndex)

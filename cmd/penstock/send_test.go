@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -35,4 +36,39 @@ func TestSendFailsIfOtherEventsTookItsIDs(t *testing.T) {
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, out, `"conflicts": 1`)
 	require.Contains(t, errs, "1 of 2 events were dropped")
+}
+
+func TestSendContinuesAfterARequestOfConflicts(t *testing.T) {
+	code, out, errs := cli(t, rejectingInTurn(t, "422 reused-id"), "1\n2\n3\n", "send", "c", "--batch-events", "1", "-o", "json")
+	require.Equal(t, exitFailed, code)
+	require.JSONEq(t, `{"sent":3,"accepted":2,"duplicates":1,"conflicts":1,"poisoned":0,"retries":0,"unknown":0,"bytes":3,"last_index":7}`, out)
+	require.Contains(t, errs, "1 of 3 events were dropped")
+}
+
+func TestSendReportsConflictsBesideALaterFailure(t *testing.T) {
+	code, _, errs := cli(t, rejectingInTurn(t, "422 reused-id", "400 bad-event"), "1\n2\n", "send", "c", "--batch-events", "1")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, errs, "bad-event")
+	require.Contains(t, errs, "1 of 1 events were dropped")
+}
+
+// rejectingInTurn responds with each of the problems once, and then accepts one event for each request.
+func rejectingInTurn(t *testing.T, problems ...string) *fake {
+	var requests atomic.Int64
+	f := newFake(t, nil)
+	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		n := int(requests.Add(1))
+		if n > len(problems) {
+			fmt.Fprint(w, `{"index":7,"accepted":1}`)
+			return
+		}
+
+		var status int
+		var kind string
+		_, _ = fmt.Sscan(problems[n-1], &status, &kind)
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(status)
+		fmt.Fprintf(w, `{"type":"urn:penstock:problem:%s","committed":"no"}`, kind)
+	})
+	return f
 }

@@ -825,6 +825,8 @@ paths:
           $ref: '#/components/responses/RequestURITooLong'
         "415":
           $ref: '#/components/responses/UnsupportedMediaType'
+        "422":
+          $ref: '#/components/responses/UnprocessableEntity'
         "429":
           $ref: '#/components/responses/TooManyRequests'
         "431":
@@ -1031,6 +1033,8 @@ paths:
           $ref: '#/components/responses/RequestURITooLong'
         "415":
           $ref: '#/components/responses/UnsupportedMediaType'
+        "422":
+          $ref: '#/components/responses/UnprocessableEntity'
         "429":
           $ref: '#/components/responses/TooManyRequests'
         "431":
@@ -4553,6 +4557,15 @@ components:
       headers:
         X-Request-Id:
           $ref: '#/components/headers/X-Request-Id'
+    UnprocessableEntity:
+      content:
+        application/problem+json:
+          schema:
+            $ref: '#/components/schemas/Problem'
+      description: No event of the request is stored, because each has the id of a stored event with different content.
+      headers:
+        X-Request-Id:
+          $ref: '#/components/headers/X-Request-Id'
     UnsupportedMediaType:
       content:
         application/problem+json:
@@ -5297,6 +5310,26 @@ components:
           items: {}
           type: array
       type: object
+    ConflictingEvent:
+      description: ConflictingEvent is an event that was not stored, because an event with different content already has its source and id.
+      properties:
+        duplicate_of:
+          description: the position of the event that is stored
+          example: "737.11"
+          pattern: ^[0-9]{1,18}(\.[0-9]{1,10})?$
+          type: string
+        id:
+          type: string
+        ordinal:
+          description: the number of the event in the request, from 0
+          format: int64
+          minimum: 0
+          type: integer
+      required:
+        - ordinal
+        - id
+        - duplicate_of
+      type: object
     ConnectorCheck:
       description: ConnectorCheck is the result of trying a channel's plugins on one node.
       properties:
@@ -5905,7 +5938,7 @@ components:
         ok:
           type: boolean
         response:
-          description: Response is the start of a webhook's response to a failed request. Only consumers see it.
+          description: Response is the start of a webhook's response. Only consumers see it.
           type: string
         sign_in:
           description: 'SignIn is the result of the first step of a webhook that needs a token or temporary keys: "passed" or "failed". After "failed", nothing was sent, and Detail and Response are about this step.'
@@ -7476,12 +7509,17 @@ components:
         - filter_failures
       type: object
     SendResult:
-      description: SendResult is the response to an ingest request, whose events are all committed.
+      description: SendResult is the response to a committed ingest request. Each of its events is stored, unless it is a conflict.
       properties:
         accepted:
           format: int64
           minimum: 0
           type: integer
+        conflicting:
+          description: Conflicting lists the conflicts in the order of the request, up to the first 1,000.
+          items:
+            $ref: '#/components/schemas/ConflictingEvent'
+          type: array
         conflicts:
           description: duplicates whose content differs from the original
           format: int64
@@ -7804,15 +7842,6 @@ components:
           type: array
         batch:
           $ref: '#/components/schemas/SpecBatch'
-        classes:
-          additionalProperties:
-            enum:
-              - transient
-              - permanent
-              - auth
-              - poison
-            type: string
-          type: object
         concurrency:
           format: int64
           minimum: 0
@@ -8104,6 +8133,8 @@ components:
       properties:
         aws:
           $ref: '#/components/schemas/SpecAWS'
+        classify:
+          type: string
         content_type:
           type: string
         deny_private:

@@ -246,6 +246,10 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 		}},
 		{"dead letter with other bytes", "dead letters", "is not what was sent", func(in *Input) { in.Final.DeadRecords[0].Sum = "t" }},
 		{"reported as a conflict", "set", "stored with other content", func(in *Input) { in.Ops[1].Acks[0].Conflict = true }},
+		{"rejected as a conflict", "set", "rejected for reusing its ids", func(in *Input) {
+			in.Ops[1].Type = history.Fail
+			in.Ops[1].Problem = "reused-id"
+		}},
 		{"booked as delivered, with more dead letters than are listed", "ledger", "n1 says 10 delivered for orders/strict, whose destination kept 9", func(in *Input) {
 			in.Final.Truncated = map[string]bool{"orders": true}
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[1]

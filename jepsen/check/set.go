@@ -23,11 +23,20 @@ func checkSet(in Input, f *facts) *Result {
 		}
 	}
 	for _, p := range f.pairs {
-		if p.invoke == nil || p.complete == nil || p.complete.Type != history.OK {
+		if p.invoke == nil || p.complete == nil {
+			continue
+		}
+
+		// One id is one event in this harness, with the same bytes each time, so no conflict is legitimate.
+		if p.complete.Problem == "reused-id" {
+			r.Numbers["conflicts"]++
+			r.fail("conflict: a request of %s was rejected for reusing its ids", p.invoke.Client)
+		}
+		if p.complete.Type != history.OK {
 			continue
 		}
 		for _, a := range p.complete.Acks {
-			if a.Conflict { // one id is one event in this harness, with the same bytes each time
+			if a.Conflict {
 				r.Numbers["conflicts"]++
 				r.fail("conflict: %s of %s was reported as stored with other content, at %s", a.ID, p.invoke.Client, ackPosition(a))
 			}

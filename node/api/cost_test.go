@@ -16,6 +16,8 @@ func TestTheShortResponseOfIngestIsTheSameJSON(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		result, want := rapid.Make[apitype.SendResult]().Draw(t, "result"), httptest.NewRecorder()
 		result.Events = nil
+		result.Conflicts = 0
+		result.Conflicting = nil
 		writeJSON(want, result)
 		require.Equal(t, want.Body.String(), string(encodeCounts(&result)))
 	})

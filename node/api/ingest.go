@@ -34,7 +34,9 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
-	if len(response.Events) > 0 { // a large response keeps its admission until the client has read it
+
+	// A large response keeps its admission until the client has read it.
+	if len(response.Events) > 0 || response.Conflicts > 0 {
 		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, response)
 		return
 	}
@@ -42,15 +44,12 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(encodeCounts(response))
 }
 
-// encodeCounts gives the same text as writeJSON for a result without events, at a fraction of the cost.
+// encodeCounts gives the same text as writeJSON for a result without events and conflicts, at a fraction of the cost.
 func encodeCounts(r *apitype.SendResult) []byte {
 	b := strconv.AppendUint(append(make([]byte, 0, 80), `{"index":`...), r.Index, 10)
 	b = strconv.AppendInt(append(b, `,"accepted":`...), int64(r.Accepted), 10)
 	b = strconv.AppendInt(append(b, `,"duplicates":`...), int64(r.Duplicates), 10)
 	b = strconv.AppendInt(append(b, `,"poisoned":`...), int64(r.Poisoned), 10)
-	if r.Conflicts != 0 {
-		b = strconv.AppendInt(append(b, `,"conflicts":`...), int64(r.Conflicts), 10)
-	}
 	return append(b, "}\n"...)
 }
 
@@ -75,6 +74,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, a.ingestProblem(err)
 	}
 	response := responseOfReceipt(r, receipt)
+	response.Conflicting = listConflicts(receipt)
 	a.noteReusedIDs(r, &ch.Spec, response)
 	return response, nil
 }
@@ -95,16 +95,40 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 }
 
 func responseOfReceipt(r *http.Request, result ingest.Receipt) *apitype.SendResult {
-	out := &apitype.SendResult{Index: result.Index, Accepted: int(result.Accepted), Duplicates: int(result.Duplicates), Poisoned: int(result.Poisoned)}
-	for _, d := range result.Dups {
-		if d.Conflict {
-			out.Conflicts++
-		}
+	out := &apitype.SendResult{
+		Index:      result.Index,
+		Accepted:   int(result.Accepted),
+		Duplicates: int(result.Duplicates),
+		Poisoned:   int(result.Poisoned),
+		Conflicts:  result.Conflicts(),
 	}
 	if isOn(r, "detail") {
 		out.Events = detail(result)
 	}
 	return out
+}
+
+// maxListedConflicts bounds a list that the producer has not asked for. With ?detail=1, every conflict is marked.
+const maxListedConflicts = 1000
+
+func listConflicts(receipt ingest.Receipt) []apitype.ConflictingEvent {
+	var conflicts []apitype.ConflictingEvent
+	for _, d := range receipt.Dups {
+		if !d.Conflict {
+			continue
+		}
+
+		ordinal := int(d.Ordinal - receipt.FirstOrdinal)
+		conflicts = append(conflicts, apitype.ConflictingEvent{
+			Ordinal:     ordinal,
+			ID:          receipt.Events[ordinal].ID,
+			DuplicateOf: apitype.Position(d.Of),
+		})
+		if len(conflicts) == maxListedConflicts {
+			break
+		}
+	}
+	return conflicts
 }
 
 func detail(result ingest.Receipt) []apitype.SentEvent {

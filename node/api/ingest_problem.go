@@ -24,6 +24,7 @@ var ingestProblems = map[ingest.Reason]struct {
 	ingest.NoChannel:      {http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", 0},
 	ingest.OffsetOwned:    {http.StatusConflict, apitype.KindConflict, "offset belongs to a source", 0},
 	ingest.TooManyOffsets: {http.StatusConflict, apitype.KindConflict, "too many source offsets", 0},
+	ingest.ReusedID:       {http.StatusUnprocessableEntity, apitype.KindReusedID, "id already used", 0},
 	ingest.BadSchema:      {http.StatusInternalServerError, apitype.KindInternal, intake.ErrSchema.Error(), 0},
 	ingest.Rejected:       {http.StatusInternalServerError, apitype.KindInternal, "request rejected", 0},
 	ingest.OverQuota:      {http.StatusTooManyRequests, apitype.KindQuota, "quota exceeded", 0},

@@ -50,7 +50,7 @@ func TestSQSAndHTTPAgreeOnEveryReasonOfIngest(t *testing.T) {
 		400: sqs.InvalidValue, 403: sqs.Denied, 404: sqs.NoQueue, 413: sqs.InvalidValue, 429: sqs.Throttled,
 		500: sqs.Unavailable, 503: sqs.Unavailable, 504: sqs.Unavailable, 507: sqs.Throttled,
 	}
-	onlyHTTP := []ingest.Reason{ingest.BadSignature, ingest.SecretUnusable, ingest.OffsetOwned, ingest.TooManyOffsets}
+	onlyHTTP := []ingest.Reason{ingest.BadSignature, ingest.SecretUnusable, ingest.OffsetOwned, ingest.TooManyOffsets, ingest.ReusedID}
 	for _, err := range all {
 		reason := ingest.ReasonOf(err)
 		if slices.Contains(onlyHTTP, reason) {

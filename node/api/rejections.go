@@ -96,8 +96,8 @@ func (a *API) tellDiagnosis(q *http.Request, c *caller, reason string, p *proble
 	a.deps.Diagnosis.NoteRejection(r)
 }
 
-// noteReusedIDs reports a request whose events were all dropped, although some differ from the earlier ones with their ids.
-// With id_from, the channel has declared such events to be the same.
+// noteReusedIDs reports a request that gets 200 although it has conflicts and no new event. One that gets 422 is
+// reported by noteRejection instead. With id_from, the channel has declared such events to be the same.
 func (a ingestAPI) noteReusedIDs(q *http.Request, channel *spec.Channel, result *apitype.SendResult) {
 	if result.Conflicts > 0 && result.Accepted == 0 && len(channel.IDFrom) == 0 {
 		a.deps.Diagnosis.NoteRejection(diagnose.Rejection{

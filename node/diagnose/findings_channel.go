@@ -45,7 +45,7 @@ var reasonTexts = map[string]reasonText{
 	"too-large":              {why: "over a size limit", remedy: "Send smaller requests, or raise the limit that the sender's response names."},
 	"unsupported-media-type": {why: "with a content type or an encoding that Penstock does not take", remedy: fixTheSender},
 	"conflict":               {why: "with an offset that Penstock cannot store", remedy: fixTheSender},
-	ReasonReusedID:           {why: "with the id of an earlier event, but other content", remedy: "The sender got 200, as for any duplicate. Let it give each event its own id, and send these events again."},
+	ReasonReusedID:           {why: "with the id of an earlier event, but other content", remedy: "Let the sender give each event its own id, and send these events again. The sender's response names the id."},
 	reasonHandshake:          {why: "with a failed TLS handshake", remedy: "Check that the sender uses https and trusts the nodes' certificates, and check its own certificate. The log level debug shows the error."},
 	ReasonNoChannel:          {why: "for this name", remedy: "Create the channel, or correct its name in the sender."},
 	ReasonFull:               {why: "for lack of space"},

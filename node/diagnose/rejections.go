@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/node/history"
 )
 
@@ -29,8 +30,8 @@ const (
 	ReasonRevoked   = "revoked" // the token was in this node's token file earlier
 	ReasonExpired   = "expired" // the static token or access key is past its expiry
 	ReasonNoChannel = "no-such-channel"
-	// ReasonReusedID marks a request that got 200, but was dropped: its ids belong to earlier events with other content.
-	ReasonReusedID  = "reused-id"
+	// ReasonReusedID marks a request that stored nothing, and had ids of earlier events with other content. It got 422 or 200.
+	ReasonReusedID  = apitype.KindReusedID
 	reasonHandshake = "handshake"
 	reasonForbidden = "forbidden"
 )

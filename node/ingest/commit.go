@@ -27,6 +27,21 @@ type Receipt struct {
 	Poison []bool
 }
 
+// Conflicts counts the events that were dropped because an event with different content already has their id.
+func (r Receipt) Conflicts() int {
+	var n int
+	for _, d := range r.Dups {
+		if d.Conflict {
+			n++
+		}
+	}
+	return n
+}
+
+func (r Receipt) onlyConflicts() bool {
+	return len(r.Events) > 0 && r.Conflicts() == len(r.Events)
+}
+
 // untilCurrent calls try, and calls it again with the latest spec for as long as the spec turns out to be stale.
 func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, error), try func(fsm.ChannelInfo) (T, error)) (T, error) {
 	var none T

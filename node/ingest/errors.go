@@ -7,7 +7,7 @@ import (
 	"penstock/cluster"
 )
 
-// Error is the type of every error that a Service returns. Nothing was committed, unless the reason is NoResult.
+// Error is the type of every error that a Service returns. No event was stored, unless the reason is NoResult.
 type Error struct {
 	Reason Reason
 	Err    error
@@ -40,6 +40,7 @@ const (
 	NoChannel                        // the channel does not exist, or takes no inbound webhooks
 	OffsetOwned                      // the offset belongs to one of the channel's sources
 	TooManyOffsets                   // the channel cannot store another offset
+	ReusedID                         // each event has the id of a stored event with different content
 	BadSchema                        // this node cannot compile the channel's schema
 	Rejected                         // the state machine gave an unexpected status
 

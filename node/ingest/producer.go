@@ -13,6 +13,9 @@ import (
 // Accept commits all events of a producer's request, or none. It returns nil only after an fsync on a majority (P1).
 // ch is the channel for which the caller has parsed the events, and offset may be nil. A request that would change
 // nothing is not proposed, and gets the applied index.
+//
+// Duplicates and conflicts are dropped, and the receipt reports them. A request that has nothing but conflicts fails with
+// ReusedID, unless it has an offset or the channel has id_from.
 func (r *Request) Accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event) (Receipt, error) {
 	var receipt Receipt
 	_, err := r.admit(ctx, ch.Name, offset, events, 0)
@@ -39,8 +42,27 @@ func (s *Service) accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 		return now, err
 	}
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
-		return s.commit(ctx, ch, offset, events, intake.FollowSpec)
+		receipt, err := s.commit(ctx, ch, offset, events, intake.FollowSpec)
+		if err != nil {
+			return Receipt{}, err
+		}
+
+		// An error would hide that the offset has moved. With id_from, the channel has declared that events with
+		// the same id are the same, whatever else they contain.
+		toleratesConflicts := offset != nil || len(ch.Spec.IDFrom) > 0
+		if !toleratesConflicts && receipt.onlyConflicts() {
+			return Receipt{}, reusedID(receipt)
+		}
+		return receipt, nil
 	})
+}
+
+// reusedID describes a request in which every event is a conflict.
+func reusedID(r Receipt) error {
+	id, stored := r.Events[0].ID, r.Dups[0].Of
+	return reject(ReusedID, "no event of this request was stored, because each has the id of an earlier event with different content. "+
+		"The first event with the id %.256q is stored at %d.%d. Give each new event an id or Idempotency-Key of its own",
+		id, stored.Index, stored.Ordinal)
 }
 
 // parsesAlike reports whether events that were parsed for one spec suit the next. The parser has already split the body,

@@ -73,7 +73,7 @@ func noData() []event.Event {
 	for range 150 {
 		subject.WriteString(rand.Text())
 	}
-	return []event.Event{{ID: "a", Source: "/s", Type: "t", Subject: subject.String()}}
+	return []event.Event{{ID: rand.Text(), Source: "/s", Type: "t", Subject: subject.String()}}
 }
 
 func TestRequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {

@@ -85,6 +85,28 @@ func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
 	require.EqualValues(t, 1, testutil.ToFloat64(s.events.rejected))
 }
 
+func TestAReusedIDCountsOnceAsARejectedEvent(t *testing.T) {
+	s, _, ch := newService(t)
+	open, err := access.Open(access.Config{})
+	require.NoError(t, err)
+	send := func(data string) error {
+		request, err := s.Enter(t.Context(), Producer{Access: open})
+		require.NoError(t, err)
+		defer request.Leave()
+
+		events := []event.Event{{ID: "a", Source: "/s", Type: "t", Data: []byte(data), DataKind: event.DataJSON}}
+		_, err = request.Accept(t.Context(), ch, nil, events)
+		return err
+	}
+
+	require.NoError(t, send("1"))
+	err = send("2")
+	require.Error(t, err)
+	require.False(t, MayBeCommitted(err))
+	require.EqualValues(t, 1, testutil.ToFloat64(s.events.rejected))
+	require.Zero(t, testutil.ToFloat64(s.events.duplicate))
+}
+
 func TestAcceptReportsDuplicates(t *testing.T) {
 	s, _, ch := newService(t)
 	first, err := s.accept(t.Context(), ch, nil, oneEvent)

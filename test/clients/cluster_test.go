@@ -88,6 +88,14 @@ func TestEachRejectionOfARealNodeFailsOneEvent(t *testing.T) {
 			// The outcome is unknown if a busy machine has caused an election.
 			require.Regexp(t, `400 bad-event|413 too-large|another event with this id`, d.outcome(n).Error, "%s: event %d", language, n)
 		}
+
+		// Alone in its request, a conflict gets 422. Two of the three nodes forward it to the leader.
+		for _, address := range c.Addresses() {
+			alone := open(t, language, command{Addresses: []string{address}, Channel: language})
+			reused := alone.enqueue(command{Key: "k", Data: map[string]int{"n": 3}, ID: "0-0"})
+			require.Contains(t, alone.outcome(reused).Error, "another event with this id", language)
+		}
+
 		again := valid
 		again.ID = "0-0"
 		require.True(t, d.expect(d.enqueue(again), committed).Duplicate)

@@ -23,31 +23,32 @@ import (
 
 // rules are those of docs/guides/sending.md and docs/reference/producers.md.
 var rules = map[string]func(t *testing.T, language string){
-	"events gather while a request is under way":         gathers,
-	"a request has all that the event has":               encodes,
-	"a lost response is retried with the same ids":       retriesLostResponses,
-	"an unknown outcome stays unknown after a rejection": staysUnknown,
-	"a retry ends before the dedup window does":          stopsRetrying,
-	"an unavailable node is left at once":                failsOver,
-	"an overloaded node gets its pause":                  honoursRetryAfter,
-	"a request that never fits a limit shrinks":          shrinks,
-	"an interim response is no rejection":                awaitsFinalResponse,
-	"a final rejection is not retried":                   failsPromptly,
-	"an invalid event fails alone, at a linear cost":     isolates,
-	"a request that is too large is split in order":      splits,
-	"a deadline gives the true outcome":                  meetsDeadlines,
-	"a cancelled event is never sent":                    cancels,
-	"a full producer blocks its caller":                  blocks,
-	"close sends what waits and rejects the rest":        flushes,
-	"close with a deadline gives each event its outcome": abandons,
-	"the producer finds the leader among its addresses":  followsLeader,
-	"the producer comes to rest behind load balancers":   restsBehindBalancers,
-	"the producer does not keep trying a broken leader":  shunsLeader,
-	"TLS verifies the node":                              verifiesNodes,
-	"a malformed address is rejected":                    checksAddresses,
-	"a connection that the node ends is replaced":        reconnects,
-	"https follows HTTPS_PROXY and NO_PROXY":             usesProxy,
-	"no error and no log has the token":                  hidesToken,
+	"events gather while a request is under way":          gathers,
+	"a request has all that the event has":                encodes,
+	"a lost response is retried with the same ids":        retriesLostResponses,
+	"an unknown outcome stays unknown after a rejection":  staysUnknown,
+	"a retry ends before the dedup window does":           stopsRetrying,
+	"an unavailable node is left at once":                 failsOver,
+	"an overloaded node gets its pause":                   honoursRetryAfter,
+	"a request that never fits a limit shrinks":           shrinks,
+	"an interim response is no rejection":                 awaitsFinalResponse,
+	"a final rejection is not retried":                    failsPromptly,
+	"a request of conflicts is neither retried nor split": failsConflicts,
+	"an invalid event fails alone, at a linear cost":      isolates,
+	"a request that is too large is split in order":       splits,
+	"a deadline gives the true outcome":                   meetsDeadlines,
+	"a cancelled event is never sent":                     cancels,
+	"a full producer blocks its caller":                   blocks,
+	"close sends what waits and rejects the rest":         flushes,
+	"close with a deadline gives each event its outcome":  abandons,
+	"the producer finds the leader among its addresses":   followsLeader,
+	"the producer comes to rest behind load balancers":    restsBehindBalancers,
+	"the producer does not keep trying a broken leader":   shunsLeader,
+	"TLS verifies the node":                               verifiesNodes,
+	"a malformed address is rejected":                     checksAddresses,
+	"a connection that the node ends is replaced":         reconnects,
+	"https follows HTTPS_PROXY and NO_PROXY":              usesProxy,
+	"no error and no log has the token":                   hidesToken,
 }
 
 func keepsEachRule(t *testing.T, language string) {
@@ -265,6 +266,27 @@ func failsPromptly(t *testing.T, language string) {
 	}
 	require.Len(t, s.nodes(), len(statuses))
 	require.Empty(t, elsewhere.nodes())
+}
+
+func failsConflicts(t *testing.T, language string) {
+	d, s, g := gated(t, language, command{}, func(c *call) {
+		if c.number > 1 {
+			c.commit()
+			return
+		}
+		c.reject(apitype.Problem{Status: 422, Type: apitype.KindReusedID, Detail: "it names only the first id"})
+	})
+	d.enqueueMany("reused", 10, command{})
+	g.open()
+
+	// The error is that of a conflict in a 200, because a caller cannot choose which events share a request.
+	for n := 1; n <= 10; n++ {
+		require.Equal(t, "not committed: the channel has another event with this id", d.expect(n, notCommitted).Error)
+	}
+
+	d.expect(d.enqueue(command{ID: "later"}), committed)
+	s.requireStored("plug", "later")
+	require.Len(t, s.nodes(), 3)
 }
 
 func isolates(t *testing.T, language string) {

@@ -79,7 +79,9 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.EqualValues(t, 1, again.Duplicates)
 	require.Equal(t, first.Events[0].Position, *again.Events[0].DuplicateOf)
 	require.False(t, again.Events[0].Conflict)
-	require.True(t, send("good", "other").Events[0].Conflict, "the same id with other content")
+	reused := `[{"specversion":"1.0","id":"good","source":"/why","type":"t","data":"other"}]`
+	_, err = c.Send(ctx, "why", []byte(reused), batchType, client.SendOptions{})
+	require.ErrorIs(t, err, client.ErrConflict)
 
 	stdout, _ := g.run(0, "", "explain", "rejected")
 	require.Contains(t, stdout, "dead")

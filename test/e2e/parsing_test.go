@@ -253,21 +253,25 @@ func TestDuplicateKeysAndByteOrderMark(t *testing.T) {
 	}
 
 	// Dedup goes by the pair (source, id), and takes the data as it was written.
-	keyed := func(data string) apitype.SendResult {
-		r, err := c.Send(context.Background(), "twice", []byte(`[{"specversion":"1.0","id":"K","source":"/s","type":"t","data":`+data+`}]`), batchType,
+	keyed := func(data string) (apitype.SendResult, error) {
+		return c.Send(context.Background(), "twice", []byte(`[{"specversion":"1.0","id":"K","source":"/s","type":"t","data":`+data+`}]`), batchType,
 			client.SendOptions{Detail: true})
-		require.NoError(t, err)
-		return r
 	}
-	first := keyed(data)
+	first, err := keyed(data)
+	require.NoError(t, err)
 	require.Equal(t, 1, first.Accepted)
-	for other, conflict := range map[string]bool{data: false, `{"a":2}`: true, `{"a":2,"a":1}`: true} {
-		r := keyed(other)
-		require.Equal(t, 0, r.Accepted, other)
-		require.Equal(t, 1, r.Duplicates, other)
-		require.Equal(t, first.Events[0].Position, *r.Events[0].DuplicateOf)
-		require.Equal(t, conflict, r.Events[0].Conflict, other)
+
+	again, err := keyed(data)
+	require.NoError(t, err)
+	require.Equal(t, 1, again.Duplicates)
+	require.Zero(t, again.Conflicts)
+	require.Equal(t, first.Events[0].Position, *again.Events[0].DuplicateOf)
+
+	for _, other := range []string{`{"a":2}`, `{"a":2,"a":1}`} {
+		_, err := keyed(other)
+		require.ErrorIs(t, err, client.ErrConflict, other)
 	}
+
 	waitDelivered(t, c, "twice")
 	require.Len(t, hook.all(), 2, "no rejected event and no duplicate is stored")
 	for _, r := range hook.all() {

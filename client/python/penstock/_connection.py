@@ -21,6 +21,7 @@ _MAX_RESPONSE = 16 << 20
 _MAX_FOREIGN = 200
 _TOKEN_PIECE = 8
 _PROBLEM_PREFIX = "urn:penstock:problem:"
+_REUSED_ID = _PROBLEM_PREFIX + "reused-id"
 
 
 @dataclass(slots=True)
@@ -75,6 +76,8 @@ class Connection:
                     self.close()
                 if response.status < 300:
                     return _success(response, text, events)
+                if _node_problem(text).get("type") == _REUSED_ID:  # every event is a conflict, and ends as in a 200
+                    return _with_results(response, [{"conflict": True}] * events)
                 return _rejection(response, text, self._token)
         except Exception as error:  # whatever it is, the events must get an outcome
             self.close()
@@ -131,6 +134,10 @@ def _success(response: http.client.HTTPResponse, text: bytes, events: int) -> Su
     results = json.loads(text)["events"]
     if len(results) != events or not all(isinstance(result["position"], str) for result in results):
         raise ValueError(f"the response lacks the results of {events} events")
+    return _with_results(response, results)
+
+
+def _with_results(response: http.client.HTTPResponse, results: list[dict[str, Any]]) -> Success:
     return Success(results, response.getheader("Penstock-Node", ""), response.getheader("Penstock-Leader", ""))
 
 

@@ -29,7 +29,7 @@ class Event:
     schema: str | None = None
     """The attribute dataschema."""
     time: datetime | None = None
-    """Needs a time zone. The producer sets none, because a retry with another time would be a conflict."""
+    """Needs a time zone. The producer sets none. A retry may have another time, but the channel keeps the first."""
     extensions: Mapping[str, str] = field(default_factory=dict)
     """Further attributes, such as traceparent and tracestate."""
 

@@ -14,6 +14,7 @@ const MAX_RESPONSE = 16 << 20;
 const MAX_FOREIGN = 200;
 const TOKEN_PIECE = 8;
 const PROBLEM_PREFIX = "urn:penstock:problem:";
+const REUSED_ID = `${PROBLEM_PREFIX}reused-id`;
 
 /**
  * @typedef {{ origin: string, proxy: Proxy | undefined }} Address
@@ -55,7 +56,12 @@ class Connection {
     try {
       const { response, text } = await this.#exchange(address, body, progress);
       const status = response.statusCode ?? 0;
-      return status >= 200 && status < 300 ? success(response, text, events) : rejection(response, status, text, this.#token);
+      if (status >= 200 && status < 300) return success(response, text, events);
+
+      // Every event is a conflict, and ends as it would have in a 200.
+      if (parse(text)?.type === REUSED_ID) return withResults(response, Array(events).fill({ conflict: true }));
+
+      return rejection(response, status, text, this.#token);
     } catch (error) {
       return { reason: foreign(messageOf(error), this.#token), unknown: progress.connected };
     }
@@ -124,11 +130,16 @@ class Connection {
  * A 200 counts only if it has a result for each event, which the page of a proxy has not.
  * @param {http.IncomingMessage} response @param {string} text @param {number} events @returns {Success}
  */
-function success({ headers }, text, events) {
+function success(response, text, events) {
   const results = parse(text)?.events;
   if (!Array.isArray(results) || results.length !== events || !results.every((r) => typeof r?.position === "string")) {
     throw new Error(`the response lacks the results of ${events} events`);
   }
+  return withResults(response, results);
+}
+
+/** @param {http.IncomingMessage} response @param {Result[]} results @returns {Success} */
+function withResults({ headers }, results) {
   return { results, node: String(headers["penstock-node"] ?? ""), leader: String(headers["penstock-leader"] ?? "") };
 }
 

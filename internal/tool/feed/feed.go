@@ -308,6 +308,11 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 	var res apitype.SendResult
 	err := f.retry(ctx, func() (err error) {
 		res, err = f.sender.Send(ctx, f.cfg.Channel, body, contentType, o)
+		if errors.Is(err, client.ErrConflict) {
+			// Every event is a conflict. Count them as in a 200, so that the rest of the input is still sent.
+			res = apitype.SendResult{Duplicates: len(records), Conflicts: len(records)}
+			return nil
+		}
 		return err
 	})
 	if client.Unknown(err) {

@@ -26,6 +26,7 @@ statuses:
   413: The request exceeds a limit. Nothing is committed.
   414: The path and the query are too long.
   415: The content type or the encoding is not supported.
+  422: No event of the request is stored, because each has the id of a stored event with different content.
   429: Nothing is committed. Retry the request after Retry-After.
   431: The header is too large.
   500: A bug, or a damaged entry in the log. The field committed has the outcome of a write.
@@ -111,7 +112,7 @@ operations:
     id: sendAnyFormat
     tag: events
     summary: Send events in any format. The node commits all of them or none
-    statuses: [409, 415, 507]
+    statuses: [409, 415, 422, 507]
     security: [password]
     headers: &leader [Penstock-Node, Penstock-Leader]
     parameters: &sending
@@ -135,7 +136,7 @@ operations:
     id: sendEvents
     tag: events
     summary: Send an array of CloudEvents. The node commits all of them or none
-    statuses: [409, 415, 507]
+    statuses: [409, 415, 422, 507]
     security: [password]
     headers: *leader
     parameters: *sending
