@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -109,5 +110,34 @@ func TestASecretIsFoundUnderTheEscapesOfCommonServers(t *testing.T) {
 		for _, text := range quoted {
 			require.Equal(t, "[key]", s.Scrub(text, 100).For(true), text)
 		}
+	}
+}
+
+// Each library escapes its own set of characters, and one character in another form would leave all of the secret visible.
+func TestASecretIsFoundInTheJSONOfCommonLibraries(t *testing.T) {
+	var s Scrubber
+	s.Add("[key]", `ab/cd+ef"ä=`)
+	for library, quoted := range map[string]string{
+		"Python": `ab/cd+ef\"\u00e4=`,
+		"PHP":    `ab\/cd+ef\"\u00e4=`,
+		"Gson":   `ab/cd+ef\"ä\u003d`,
+		".NET":   `ab/cd\u002Bef\u0022\u00E4=`,
+	} {
+		assert.Equal(t, "[key]", s.Scrub(quoted, 100).For(true), library)
+	}
+}
+
+func TestAKeyIsHiddenInEitherPlaceOfAUserAndPassword(t *testing.T) {
+	basic := func(pair string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(pair)) }
+	for secret, quoted := range map[string]string{
+		basic("sk_live_123:"):                 "sk_live_123",
+		basic("sk_live_123:X"):                "sk_live_123",
+		"https://sk_live_123:@example.com":    "sk_live_123",
+		"amqp://shop:p%40ss!word@example.com": "p%40ss!word",
+		"amqp://shop:p%2fssword@example.com":  url.QueryEscape("p%2fssword"),
+	} {
+		var s Scrubber
+		s.Add("[key]", secret)
+		assert.Equal(t, "[key]", s.Scrub(quoted, 100).For(true), secret)
 	}
 }

@@ -52,7 +52,7 @@ func (s *Scrubber) Add(name, secret string) {
 // divided where a standard says that a part is a credential by itself.
 func credentialsIn(secret string) []string {
 	if u, err := url.Parse(secret); err == nil && u.Scheme != "" && u.Host != "" {
-		return credentialsInURL(u)
+		return credentialsInURL(secret, u)
 	}
 
 	if key, ok := strings.CutPrefix(secret, "whsec_"); ok { // the prefix of Standard Webhooks
@@ -65,18 +65,35 @@ func credentialsIn(secret string) []string {
 		return []string{secret, token}
 	case "basic":
 		decoded, _ := base64.StdEncoding.DecodeString(token) // If it is malformed, there is no password to hide.
-		_, password, _ := strings.Cut(string(decoded), ":")
-		return []string{secret, token, password}
+		return []string{secret, token, credentialOfLogin(string(decoded))}
 	}
 	return []string{secret}
 }
 
-func credentialsInURL(u *url.URL) []string {
-	password, hasPassword := u.User.Password()
-	parts := []string{password, u.Fragment}
-	if !hasPassword { // The user name may be a token.
-		parts = append(parts, u.User.Username())
+// credentialOfLogin returns the secret half of USER:PASSWORD. Many APIs take their key as the user, with an empty
+// password or a placeholder such as X.
+func credentialOfLogin(login string) string {
+	user, password, _ := strings.Cut(login, ":")
+	if len(password) < shortest {
+		return user
 	}
+	return password
+}
+
+// credentialsInURL takes the text of a URL too, because u does not remember how its login was escaped.
+func credentialsInURL(text string, u *url.URL) []string {
+	parts := []string{u.Fragment, u.EscapedFragment()}
+
+	if u.User != nil {
+		_, authority, _ := strings.Cut(text, "//")
+		if end := strings.IndexAny(authority, "/?#"); end >= 0 {
+			authority = authority[:end]
+		}
+		escaped := credentialOfLogin(authority[:strings.LastIndex(authority, "@")])
+		decoded, _ := url.PathUnescape(escaped) // url.Parse has accepted it.
+		parts = append(parts, escaped, decoded)
+	}
+
 	if strings.HasPrefix(u.Scheme, "http") {
 		parts = append(parts, u.Path, u.EscapedPath())
 	}
@@ -92,6 +109,14 @@ func credentialsInURL(u *url.URL) []string {
 // unescapeHTML turns a JSON string of Go into that of most other languages.
 var unescapeHTML = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
 
+// asGson turns a JSON string of Go into that of Gson.
+var asGson = strings.NewReplacer("=", `\u003d`, "'", `\u0027`)
+
+// asDotNet turns the ASCII characters of a JSON string of Go into those of System.Text.Json.
+var asDotNet = strings.NewReplacer(
+	`\\`, `\\`, `\"`, `\u0022`, `\u003c`, `\u003C`, `\u003e`, `\u003E`, "'", `\u0027`, "+", `\u002B`, "`", `\u0060`,
+)
+
 // inURL turns a query-escaped value into the form in which a webhook puts a secret into its URL.
 var inURL = strings.NewReplacer("+", "%20", "%2F", "/")
 
@@ -100,6 +125,7 @@ var inURL = strings.NewReplacer("+", "%20", "%2F", "/")
 func forms(secret string) []string {
 	quoted, _ := json.Marshal(secret) // A string cannot fail.
 	inJSON := string(quoted[1 : len(quoted)-1])
+	inASCIIJSON := escapeEach(unescapeHTML.Replace(inJSON), `\u%04x`, isNotASCII)
 
 	return []string{
 		secret,
@@ -112,7 +138,10 @@ func forms(secret string) []string {
 		inJSON,
 		unescapeHTML.Replace(inJSON),
 		strings.ReplaceAll(secret, "/", `\/`),
-		escapeEach(secret, `\u%04x`, func(r rune) bool { return r > unicode.MaxASCII }),
+		inASCIIJSON, // Python
+		strings.ReplaceAll(inASCIIJSON, "/", `\/`), // PHP
+		asGson.Replace(inJSON),
+		escapeEach(asDotNet.Replace(inJSON), `\u%04X`, isNotASCII),
 		escapeEach(secret, `\u%04x`, isSymbol),
 		escapeEach(secret, `\u%04X`, isSymbol),
 
@@ -140,8 +169,10 @@ func escapeEach(secret, format string, needs func(rune) bool) string {
 	return out.String()
 }
 
+func isNotASCII(r rune) bool { return r > unicode.MaxASCII }
+
 func isSymbol(r rune) bool {
-	return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
+	return isNotASCII(r) || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
 }
 
 // Scrub returns the start of raw without the secrets, in at most limit bytes.
