@@ -48,6 +48,22 @@ func (s *Scrubber) Add(name, secret string) {
 	}
 }
 
+// ForLines returns a scrubber for text that arrives line by line, in which a secret of several lines is never whole. It
+// also hides each line of such a secret, unless the line is short enough to be guessed.
+func (s *Scrubber) ForLines() *Scrubber {
+	const shortestLine = 16
+
+	lines := &Scrubber{Also: s, names: map[string]string{}}
+	for form, name := range s.names {
+		for line := range strings.Lines(form) {
+			if line = strings.TrimSpace(line); line != form && len(line) >= shortestLine {
+				lines.names[line] = name
+			}
+		}
+	}
+	return lines
+}
+
 // credentialsIn returns the values to hide for a secret. Each of them can be guessed on its own, so a secret is only
 // divided where a standard says that a part is a credential by itself.
 func credentialsIn(secret string) []string {

@@ -35,6 +35,7 @@ var (
 // output copies the lines of a process into the node's log.
 type output struct {
 	process      *Process
+	secrets      *foreign.Scrubber
 	logger       *slog.Logger
 	lines, bytes *rate.Limiter
 	dropped      atomic.Int64
@@ -43,8 +44,11 @@ type output struct {
 
 func newOutput(p *Process, logger *slog.Logger) *output {
 	return &output{
-		process: p, logger: logger,
-		lines: rate.NewLimiter(linesPerSecond, lineBurst), bytes: rate.NewLimiter(bytesPerSecond, byteBurst),
+		process: p,
+		secrets: p.secrets.ForLines(),
+		logger:  logger,
+		lines:   rate.NewLimiter(linesPerSecond, lineBurst),
+		bytes:   rate.NewLimiter(bytesPerSecond, byteBurst),
 	}
 }
 
@@ -65,7 +69,7 @@ func (o *output) log(line string) {
 			}
 		}
 	}
-	text := o.process.Text(line)
+	text := oneLine(o.secrets, line)
 	if last, _ := o.last.Load().(foreign.Text); !bytes.HasPrefix(last.Bytes(), []byte("panic: ")) { // a stack trace follows that line
 		o.last.Store(text)
 	}

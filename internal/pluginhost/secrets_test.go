@@ -3,6 +3,8 @@ package pluginhost
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -30,4 +32,19 @@ func TestAPluginGetsTheInstanceRoleOnlyWithConsent(t *testing.T) {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
 	require.NotContains(t, New(Config{}).environment(), "AWS_EC2_METADATA_DISABLED=false")
 	require.NotContains(t, New(Config{Env: []string{"AWS_*"}}).environment(), "AWS_EC2_METADATA_DISABLED=true")
+}
+
+func TestASecretOfSeveralLinesStaysOutOfTheLog(t *testing.T) {
+	const key = "-----BEGIN PRIVATE KEY-----\r\nMC4CAQAwBQYDK2VwBCIEIHush\r\n-----END PRIVATE KEY-----\r\n"
+	g := spec.Plugin{Config: spec.RawJSON(`{"key": "${env:KEY}"}`)}
+	_, secrets, err := configure(t.Context(), g, &plugin.Instance{}, secretsByReference{"${env:KEY}": key})
+	require.NoError(t, err)
+
+	var log strings.Builder
+	out := newOutput(&Process{secrets: secrets}, slog.New(slog.NewTextHandler(&log, nil)))
+	_, err = fmt.Fprint(out.stream(out.log), "cannot parse "+key)
+	require.NoError(t, err)
+
+	require.Contains(t, log.String(), "cannot parse")
+	require.NotContains(t, log.String(), "Hush")
 }

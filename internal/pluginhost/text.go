@@ -13,8 +13,10 @@ import (
 const maxText = 1 << 10
 
 // Text takes in a text from the plugin: one line of at most 1 KiB, without the secrets.
-func (p *Process) Text(text string) foreign.Text {
-	scrubbed := string(p.secrets.Scrub(text, maxText).Bytes())
+func (p *Process) Text(text string) foreign.Text { return oneLine(p.secrets, text) }
+
+func oneLine(secrets *foreign.Scrubber, text string) foreign.Text {
+	scrubbed := string(secrets.Scrub(text, maxText).Bytes())
 	return foreign.Stored([]byte(strings.Map(func(r rune) rune { return max(r, ' ') }, strings.ToValidUTF8(scrubbed, ""))))
 }
 
