@@ -35,11 +35,18 @@ type Rejection struct {
 	Description string
 }
 
+// Error quotes Code only if it is one short word. Some servers put a sentence there, which may have the secret in a form
+// that the node cannot redact, such as the header Authorization. Cutting a long one could leave a part of the secret.
 func (r *Rejection) Error() string {
+	const maxCode = 64
+
 	if r.Code == "" && r.Status/100 == 2 {
 		return fmt.Sprintf("the token server responded with %d, but without a usable token", r.Status)
 	}
-	return strings.TrimSpace(fmt.Sprintf("the token server responded with %d %.64s", r.Status, r.Code))
+	if r.Code == "" || len(r.Code) > maxCode || strings.ContainsFunc(r.Code, unicode.IsSpace) {
+		return fmt.Sprintf("the token server responded with %d", r.Status)
+	}
+	return fmt.Sprintf("the token server responded with %d %s", r.Status, r.Code)
 }
 
 // Token makes one request, and returns a bearer token with its life, which may be over already. It follows no redirect,
