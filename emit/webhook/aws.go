@@ -182,7 +182,9 @@ func strictPath(u *url.URL) string {
 
 // rejects knows that AWS reports a bad signature with 403, and S3 a bad session token with 400.
 func (*awsSignIn) rejects(status int, head string) bool {
-	if status == http.StatusBadRequest {
+	// Only XML escapes the values that it quotes. In any other body, these tags could come from an event.
+	isXML := strings.HasPrefix(strings.TrimSpace(head), "<")
+	if status == http.StatusBadRequest && isXML {
 		return strings.Contains(head, "<Code>ExpiredToken</Code>") || strings.Contains(head, "<Code>InvalidToken</Code>")
 	}
 	return status == http.StatusUnauthorized || status == http.StatusForbidden

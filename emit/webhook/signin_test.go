@@ -404,3 +404,12 @@ func TestALongTokenDoesNotMakeEachFailureCostly(t *testing.T) {
 		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<20))
 	})
 }
+
+func TestAnEventCannotPassItsRejectionOffAsAnExpiredAWSToken(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		sts, api := newReceiver(t), newReceiver(t)
+		sts.respond(issueKeys)
+		api.respond(withJSON(400, `{"message":"Value '<Code>ExpiredToken</Code>' failed to satisfy constraint"}`))
+		require.Equal(t, delivery.ClassPermanent, deliverOne(t, newSink(t, api.URL, withRole(sts.URL))).Class)
+	})
+}
