@@ -115,7 +115,7 @@ func (w *Webhook) signInSets(header string) bool {
 }
 
 func (o *OAuth2) validate(p *problems, path string) {
-	p.signInURL(path+".token_url", o.TokenURL)
+	p.signInURL(path+".token_url", o.TokenURL, "; oauth2.params adds fields to the body of the token request")
 	p.textWithReferences(path+".client_id", o.ClientID)
 	if !validSecret(o.ClientSecret) {
 		p.add(path+".client_secret", wantReference)
@@ -179,14 +179,15 @@ func (a *AWS) validate(p *problems, path string) {
 		p.textWithReferences(path+".external_id", a.ExternalID)
 	}
 	if a.STSURL != "" {
-		p.signInURL(path+".sts_url", a.STSURL)
+		p.signInURL(path+".sts_url", a.STSURL, "")
 	}
 }
 
 // signInURL checks the address of a token server or of STS. Viewers see all of it, so it has no place for a secret.
-func (p *problems) signInURL(path, address string) {
+// The advice is appended to the message that rejects a query or a reference.
+func (p *problems) signInURL(path, address, advice string) {
 	if strings.Contains(address, "?") || strings.Contains(address, "${") {
-		p.add(path, "must not have a query or a reference; oauth2.params adds parameters to a token request")
+		p.add(path, "must not have a query or a reference%s", advice)
 		return
 	}
 	(&Webhook{URL: address}).validateURL(p, path)

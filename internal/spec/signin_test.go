@@ -50,6 +50,16 @@ func TestSignInIsValidatedWithoutQuotingASecret(t *testing.T) {
 	}
 }
 
+func TestAQueryInASignInURLGetsAdviceThatFitsItsField(t *testing.T) {
+	const oauth2 = `"oauth2":{"token_url":"https://login.example/t?a=b","client_id":"id","client_secret":"${env:S}"}`
+	require.ErrorContains(t, signingIn(t, oauth2).Validate(), "oauth2.params adds fields to the body of the token request")
+
+	const aws = `"aws":{"service":"s3","region":"eu-west-1","role_arn":"arn:aws:iam::1:role/hooks","sts_url":"https://sts.example/?a=b"}`
+	err := signingIn(t, aws).Validate()
+	require.ErrorContains(t, err, "sts_url: must not have a query")
+	require.NotContains(t, err.Error(), "oauth2")
+}
+
 func TestAnotherTokenURLIsAuditedAndCannotKeepAHiddenValue(t *testing.T) {
 	const keys = `"headers":{"X-Tenant":"hush"},"oauth2":{"client_id":"id","client_secret":"${env:S}","token_url":`
 	stored := signingIn(t, keys+`"https://login.example/"}`)
