@@ -210,6 +210,22 @@ func TestATokenRequestHasTheSecretOnceAndNothingOfTheWebhook(t *testing.T) {
 	}
 }
 
+func TestParamsCanAskForTheRefreshTokenGrant(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOAuth2Rig(t, "", func(c *Config) {
+			c.Webhook.OAuth2.Params = map[string]string{
+				"grant_type":    "refresh_token",
+				"refresh_token": "${env:S}",
+			}
+		})
+
+		r.sends(1)
+
+		want := "grant_type=refresh_token&refresh_token=s3cret%2Bof%2Fthe%26client"
+		require.Equal(t, want, string(r.server.last(t).body))
+	})
+}
+
 func TestAFailedTokenRequestHasTheClassAuthAndShowsNoSecret(t *testing.T) {
 	const unusable = "200 OK, but without a usable credential"
 	for _, c := range []struct {
