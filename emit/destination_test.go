@@ -85,9 +85,10 @@ func behaviours() map[string]behaviour {
 	for _, status := range []int{401, 403} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Dead, class: delivery.ClassAuth, attempts: tries}
 	}
-	for _, status := range []int{408, 425, 429, 500, 501, 502, 503, 504, 507, 599} {
+	for _, status := range []int{408, 425, 500, 501, 502, 503, 504, 507, 599} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Dead, class: delivery.ClassTransient, attempts: tries}
 	}
+	rows["responds with 429"] = behaviour{steps: responses(429), end: delivery.Dead, class: delivery.ClassRateLimited, attempts: tries}
 	return rows
 }
 

@@ -419,7 +419,7 @@ func TestAScanLeavesABatchAloneIfAnyOfItsLettersIsNotDue(t *testing.T) {
 
 func TestAScheduledReplayCommitsWhatArrivedAlsoDuringAnOutage(t *testing.T) {
 	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
-		busy := sink.Failure{Class: delivery.ClassTransient}
+		busy := sink.Failure{Class: delivery.ClassRateLimited}
 		w.deliver = result(Result{Class: busy.Class, Status: 429, Failures: map[uint64]sink.Failure{1: busy, 3: busy}})
 		r.scan(t.Context(), 0)
 		require.Equal(t, 2, g.open())

@@ -266,7 +266,11 @@ func TestWithoutOtherTrafficAJobsFailuresAreFreeForAnHourButA500OnlyForFiveMinut
 			w, cfg := newHarness(t), config()
 			cfg.Emitter.Retry.Backoff.Min, cfg.Emitter.Retry.MaxAttempts = cfg.Emitter.Retry.Backoff.Max, 1
 			w.add(1)
-			w.deliver = result(Result{Status: status})
+			failure := Result{Status: status}
+			if status == 429 {
+				failure.Class = delivery.ClassRateLimited
+			}
+			w.deliver = result(failure)
 			w.replayBatches(w.job(cfg))
 			require.Equal(t, want, time.Since(w.began), status)
 		})

@@ -42,8 +42,8 @@ func recordBound(e *Event) int {
 	return n
 }
 
-// appendAttributes appends all but the data; without identity, id, source and time count as empty, and
-// the trace context is left out.
+// appendAttributes appends everything but the data. If identity is false, as for the content hash, it writes the id, the
+// source and the time as empty, and leaves out the trace context.
 func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	dst = append(dst, byte(e.DataKind))
 	if identity {

@@ -165,7 +165,9 @@ it. That needs the role producer as well.`,
 				p.line(colour, channel+"/"+name+" "+verdict+" the test")
 				p.field("sign-in", t.SignIn)
 				p.field("result", t.Detail)
-				p.field("response", quoted(t.Response))
+				if t.Response != "" { // Show all that the node has kept, because a failure may be reported anywhere in it.
+					p.field("response", words.Quote(t.Response, len(t.Response)))
+				}
 				p.field("event", t.EventID)
 				p.field("took", fmt.Sprintf("%s, from %s", t.Took, t.Node))
 				if t.OK && t.EventID != "" {

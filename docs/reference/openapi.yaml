@@ -2280,7 +2280,7 @@ paths:
           in: query
           name: error
           schema:
-            pattern: ^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)$
+            pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
             type: string
         - description: The cause of a group.
           in: query
@@ -2583,7 +2583,7 @@ paths:
           in: query
           name: error
           schema:
-            pattern: ^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)$
+            pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
             type: string
         - description: The cause of a group.
           in: query
@@ -2686,7 +2686,7 @@ paths:
           in: query
           name: error
           schema:
-            pattern: ^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)$
+            pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
             type: string
         - description: The cause of a group.
           in: query
@@ -5648,7 +5648,7 @@ components:
           type: string
         error:
           description: A status (404), a range (4xx) or a class.
-          pattern: ^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)$
+          pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
           type: string
         fingerprint:
           description: The cause of a group.
@@ -6578,7 +6578,7 @@ components:
           type: string
         error:
           description: A status (404), a range (4xx) or a class.
-          pattern: ^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)$
+          pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
           type: string
         fingerprint:
           description: The cause of a group.

@@ -78,7 +78,7 @@ func (s *Sink) judge(ctx context.Context, t *target, response filter.Response) s
 
 	// The next attempt may get a better credential.
 	if class == delivery.ClassAuth && s.signIn != nil {
-		s.credentials.drop(t.credential)
+		s.credentials.Drop(t.credential)
 	}
 
 	if d := s.pool.dialer; d.forwards {

@@ -70,8 +70,5 @@ func (c *credentialCache) get(ctx context.Context, from, inputs string, obtain f
 	return got, err
 }
 
-// drop ends the use of a credential that the destination has rejected, at a bounded rate.
-func (c *credentialCache) drop(rejected *credential) { c.Drop(rejected) }
-
 // DropCredentials implements sink.CredentialHolder.
 func (s *Sink) DropCredentials() { s.credentials.Reset() }

@@ -93,7 +93,7 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 	}
 	t.url, err = secret.Replace(s.spec.URL, func(ref string) (string, error) {
 		value, err := read(ref)
-		return pathSafe.Replace(url.QueryEscape(value)), err
+		return foreign.InURL(value), err
 	})
 	if err != nil {
 		return t, err
@@ -131,6 +131,3 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 	t.transport, err = s.pool.transportFor(pems)
 	return t, err
 }
-
-// pathSafe adjusts a query-escaped value so that it means the same in a path and in a query.
-var pathSafe = strings.NewReplacer("+", "%20", "%2F", "/")

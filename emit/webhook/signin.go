@@ -126,11 +126,6 @@ func (i *issuer) newExchange(t *target) *exchange {
 	x := &exchange{issuer: i, pems: t.pems, secrets: target{proxy: i.pool.dialer.proxy}}
 	for name, value := range t.secrets {
 		x.secrets.hide(name, value)
-
-		// Requests to an issuer are forms, and the scrubber hides a secret only in an encoding that it knows.
-		if encoded := url.QueryEscape(value); encoded != value {
-			x.secrets.hide("[encoded "+name+"]", encoded)
-		}
 	}
 	return x
 }

@@ -166,7 +166,7 @@ func TestA401DropsOnlyItsOwnTokenAndAtMostEveryTenSeconds(t *testing.T) {
 		r.sends(2)
 		r.sends(2)
 		time.Sleep(signin.DropPause)
-		r.credentials.drop(first) // a slow attempt
+		r.credentials.Drop(first) // a slow attempt
 		r.sends(2)
 		r.sends(3)
 	})

@@ -43,7 +43,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"net/url"
 	"os"
 	"strconv"
@@ -170,15 +169,21 @@ func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Tim
 		}
 	}
 	resp, err := s.pool.dialer.proxy.roundTrip(t.transport, req) // unlike http.Client, this never follows a redirect
-	s.pool.noteAttempt(err != nil || resp.StatusCode >= 300 && resp.StatusCode != http.StatusTooManyRequests)
 	if err != nil {
+		s.pool.noteAttempt(true)
 		s.pool.closeIdle()         // the other connections may be dead too
 		if vfs.NoDescriptor(err) { // for a connection, so nothing was sent
 			return sink.NoDescriptor
 		}
 		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err), Body: t.scrub(tlsFault(err))}
 	}
-	return s.judge(attemptCtx, &t, s.readResponse(resp, cancel))
+
+	result := s.judge(attemptCtx, &t, s.readResponse(resp, cancel))
+
+	// After repeated failures the pool connects anew, in case the destination has moved. These responses show that it has not.
+	rightServer := result.OK || result.Class == delivery.ClassRateLimited || isSuccess(resp.StatusCode)
+	s.pool.noteAttempt(!rightServer)
+	return result
 }
 
 // Close closes idle connections, and ends a request for a token.

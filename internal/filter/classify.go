@@ -166,30 +166,42 @@ func (in *responseInput) parseBody() (any, error) {
 	if _, err := decoder.Token(); err != io.EOF { // A second value could hold the error.
 		return nil, errBodyNotJSON
 	}
-	return in.redactValue(body), nil
+	return in.redactValue(body)
 }
 
-const errBodyNotJSON problem = "the body is not JSON"
+const (
+	errBodyNotJSON problem = "the body is not JSON"
+	errSecretInKey problem = "a key of the body contains one of the emitter's secrets"
+)
 
-// redactValue returns a decoded value with the secrets in its strings and keys replaced.
-func (in *responseInput) redactValue(value any) any {
+// redactValue returns a decoded value with the secrets in its strings and numbers replaced.
+func (in *responseInput) redactValue(value any) (redacted any, err error) {
 	switch value := value.(type) {
 	case string:
-		return in.Redact(value)
+		return in.Redact(value), nil
+
 	case json.Number:
-		if redacted := in.Redact(string(value)); redacted != string(value) {
-			return redacted
+		if text := in.Redact(string(value)); text != string(value) {
+			return text, nil
 		}
+
 	case []any:
 		for i, item := range value {
-			value[i] = in.redactValue(item)
+			if value[i], err = in.redactValue(item); err != nil {
+				return nil, err
+			}
 		}
+
 	case map[string]any:
-		redacted := make(map[string]any, len(value))
 		for key, item := range value {
-			redacted[in.Redact(key)] = in.redactValue(item)
+			// Under another name, a key such as "errors" would seem absent, and the failure would pass for a success.
+			if in.Redact(key) != key {
+				return nil, errSecretInKey
+			}
+			if value[key], err = in.redactValue(item); err != nil {
+				return nil, err
+			}
 		}
-		return redacted
 	}
-	return value
+	return value, nil
 }

@@ -90,16 +90,21 @@ func TestAClassifiersErrorsQuoteNothingOfTheResponse(t *testing.T) {
 func TestAClassifierCannotSeeASecretThatTheResponseQuotes(t *testing.T) {
 	response := Response{
 		Header: http.Header{"Echo": {"Bearer hunter22"}},
-		Body:   []byte(`{"sent": [{"key": "hunter\u00322"}], "hunter22": 1, "pin": 31415926}`),
+		Body:   []byte(`{"sent": [{"key": "hunter\u00322"}], "pin": 31415926}`),
 	}
 	for _, probe := range []string{
 		`response.headers.echo.contains("hunt")`,
 		`response.body.sent[0].key.startsWith("h")`,
-		`response.body.exists(key, key.startsWith("h"))`,
 		`string(response.body.pin).startsWith("314")`,
 	} {
 		require.Equal(t, "usual", classify(t, probe+` ? "success" : null`, response), probe)
 	}
+}
+
+func TestAClassifierFailsIfASecretHidesAKey(t *testing.T) {
+	response := Response{Body: []byte(`{"items": [{"hunter22": "failed"}]}`)}
+	const expression = `has(response.body.items[0].hunter22) ? "permanent" : "success"`
+	require.Contains(t, classify(t, expression, response), "a key of the body contains one of the emitter's secrets")
 }
 
 func TestMistakesInAClassifierAreFoundBeforeItIsApplied(t *testing.T) {

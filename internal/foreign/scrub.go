@@ -133,7 +133,9 @@ var asDotNet = strings.NewReplacer(
 	`\\`, `\\`, `\"`, `\u0022`, `\u003c`, `\u003C`, `\u003e`, `\u003E`, "'", `\u0027`, "+", `\u002B`, "`", `\u0060`,
 )
 
-// inURL turns a query-escaped value into the form in which a webhook puts a secret into its URL.
+// InURL returns a secret as a webhook puts it into its URL, where it means the same in the path and in the query.
+func InURL(secret string) string { return inURL.Replace(url.QueryEscape(secret)) }
+
 var inURL = strings.NewReplacer("+", "%20", "%2F", "/")
 
 // forms returns the secret in each encoding that Penstock sends, and in those with which servers commonly quote it.
@@ -149,7 +151,7 @@ func forms(secret string) []string {
 
 		url.QueryEscape(secret),
 		url.PathEscape(secret),
-		inURL.Replace(url.QueryEscape(secret)),
+		InURL(secret),
 
 		inJSON,
 		unescapeHTML.Replace(inJSON),

@@ -23,9 +23,20 @@ func newestFirst(attempts []apitype.Attempt) (rows []attemptRow) {
 	return rows
 }
 
+// explainsFailure reports whether a status can stand for a failure. A 2xx cannot, although its body may have reported one.
+func explainsFailure(status int) bool { return status != 0 && status/100 != 2 }
+
+// showsStatus reports whether the status agrees with the result, so that it can stand for it.
+func (a attemptRow) showsStatus() bool {
+	if a.Result == apitype.AttemptDelivered {
+		return a.Status/100 == 2
+	}
+	return explainsFailure(a.Status)
+}
+
 // Label is the status of the response, or else the result.
 func (a attemptRow) Label() string {
-	if a.Status != 0 {
+	if a.showsStatus() {
 		return fmt.Sprint(a.Status)
 	}
 	return capital(a.Result)
@@ -55,7 +66,7 @@ func (a attemptRow) step() step {
 		s.Title = "A replay"
 	}
 	switch {
-	case a.Status != 0:
+	case a.showsStatus():
 		s.Title += fmt.Sprint(" got ", a.Status)
 	case a.Result == apitype.AttemptDelivered:
 		s.Title += " succeeded"

@@ -150,7 +150,7 @@ func (v *visit) timeline(e apitype.ExplainedEvent, d apitype.Delivery) []step {
 
 func failureStep(f apitype.Failure) step {
 	s := step{at: parseTime(f.At), Tone: "warn", Title: "An attempt failed", Text: capital(f.Class) + ": " + words.Sentence(f.Error), Quoted: f.Response}
-	if f.Status != 0 {
+	if explainsFailure(f.Status) {
 		s.Title = fmt.Sprint("An attempt got ", f.Status)
 	}
 	if received, end, _ := strings.Cut(f.Error, "; "); f.Class == "lease" {

@@ -60,7 +60,7 @@ type groupRow struct {
 
 // Label is the shortest name of the group's cause.
 func (g groupRow) Label() string {
-	if g.Status != 0 {
+	if explainsFailure(g.Status) {
 		return strconv.Itoa(g.Status)
 	}
 	return cmp.Or(g.Class, "other")

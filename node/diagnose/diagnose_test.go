@@ -283,7 +283,11 @@ func TestANodeWithoutALeaderSaysSoFirstAndStillAsksTheOthers(t *testing.T) {
 
 func TestAnOldBacklogAloneDoesNotMakeAnEmitterBlocked(t *testing.T) {
 	failed := func(status int) *delivery.Attempt {
-		return &delivery.Attempt{At: time.Unix(1, 0), Status: status, Reason: "failed"}
+		attempt := &delivery.Attempt{At: time.Unix(1, 0), Status: status, Reason: "failed"}
+		if status == 429 {
+			attempt.Class = delivery.ClassRateLimited
+		}
+		return attempt
 	}
 	for _, c := range []struct {
 		why    string

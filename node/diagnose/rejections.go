@@ -30,7 +30,8 @@ const (
 	ReasonRevoked   = "revoked" // the token was in this node's token file earlier
 	ReasonExpired   = "expired" // the static token or access key is past its expiry
 	ReasonNoChannel = "no-such-channel"
-	// ReasonReusedID marks a request that stored nothing, and had ids of earlier events with other content. It got 422 or 200.
+	// ReasonReusedID marks a request that stored nothing, and had ids of earlier events with other content.
+	// It got 422 if all its events were conflicts, and 200 if some were true duplicates or it may reuse ids.
 	ReasonReusedID  = apitype.KindReusedID
 	reasonHandshake = "handshake"
 	reasonForbidden = "forbidden"

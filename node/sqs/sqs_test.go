@@ -289,7 +289,6 @@ func TestTheTraceHeaderOfAWSBecomesTheAttributeOfMessagesWithoutOne(t *testing.T
 func TestARetryWithAnotherTraceHeaderIsNoConflict(t *testing.T) {
 	hashWith := func(header string) uint64 {
 		e := sendWithTraceHeader(t, header, "SendMessage", `{"MessageBody":"a"}`)[0].Event
-		e.ServerTime = true // the stored form does not keep this
 		return event.ContentHashOf(e)
 	}
 	require.Equal(t, hashWith("Root=1"), hashWith("Root=2"))

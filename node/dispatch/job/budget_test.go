@@ -13,6 +13,9 @@ import (
 )
 
 func transient(status int) emit.Result {
+	if status == 429 {
+		return emit.Result{Class: delivery.ClassRateLimited, Status: status}
+	}
 	return emit.Result{Class: delivery.ClassTransient, Status: status}
 }
 
