@@ -14,7 +14,7 @@ func TestEmitterCountersStartAtZero(t *testing.T) {
 	m, w := NewMetrics(reg), newHarness(t)
 	newMeter(m, "ch", "em")
 	NewTarget(config(), w, w, m)
-	for name, want := range map[string]int{"penstock_emit_deliveries_total": 4, "penstock_emit_attempts_total": 6} {
+	for name, want := range map[string]int{"penstock_emit_deliveries_total": 4, "penstock_emit_attempts_total": 7} {
 		n, err := testutil.GatherAndCount(reg, name)
 		require.NoError(t, err)
 		require.Equal(t, want, n, name)

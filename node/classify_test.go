@@ -51,7 +51,7 @@ func TestAFailureInsideA200ReachesDeadLettersExplainFindingsAndTheTest(t *testin
 
 		letters := ask[apitype.DeadLetterPage](in.running, "GET /v1/dlq?error=200", "").DeadLetters
 		require.Len(t, letters, 3)
-		for _, path := range []string{"/v1/dlq/" + letters[0].ID, "/v1/channels/orders/events/o-1", "/v1/status"} {
+		for _, path := range []string{"/v1/dlq/" + letters[0].ID, "/v1/events/o-1", "/v1/status"} {
 			code, text := in.request("GET", path, "", nil)
 			require.Equal(t, http.StatusOK, code, text)
 			require.Contains(t, text, reason, path)
