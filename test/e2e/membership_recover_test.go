@@ -207,7 +207,11 @@ func comesBack(t *testing.T, p *process, r recovered, before []stored) {
 
 	sendByID(t, p.Client(), "kept", batch("later", 0, 20))
 	for _, name := range []string{"n4", "n5"} {
+		// Each recovery founds another cluster, so a node must not find the files that it had in an earlier subtest.
 		n := g.layout(name)
+		n.DataDir = filepath.Join(t.TempDir(), name)
+		n.DeadLetterDir = n.DataDir + "-dlq"
+		n.Log = n.DataDir + ".log"
 		n.WriteConfig([]string{p.Gossip})
 		g.nodes = append(g.nodes, n)
 		n.Start()

@@ -55,7 +55,7 @@ func (n *Node) WriteConfig(seeds []string) {
 	c := n.cluster
 	var b strings.Builder
 
-	fmt.Fprintf(&b, "node: {id: %s, data_dir: %s, http: %q, raft: %q, gossip: %q, debug: %q}\n",
+	fmt.Fprintf(&b, "node: {id: %s, data_dir: %q, http: %q, raft: %q, gossip: %q, debug: %q}\n",
 		n.ID, n.DataDir, n.HTTP, n.Raft, n.Gossip, n.Debug)
 
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n", c.Name)
@@ -79,7 +79,7 @@ func (n *Node) WriteConfig(seeds []string) {
 		fmt.Fprintf(&b, "  max_bytes: %s\n", c.MaxBytes)
 	}
 
-	fmt.Fprintf(&b, "dead_letter: {directory: %s}\n", n.DeadLetterDir)
+	fmt.Fprintf(&b, "dead_letter: {directory: %q}\n", n.DeadLetterDir)
 	fmt.Fprintf(&b, "drain: %s\n", c.Drain)
 	b.WriteString(strings.ReplaceAll(c.Settings, "{id}", n.ID))
 
