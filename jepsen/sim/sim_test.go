@@ -162,16 +162,23 @@ func TestARestoreKeepsThePromisesOfQueuesAndReminders(t *testing.T) {
 	p.Queues = true
 	p.Reminders = true
 
-	r := passes(t, p)
-	require.Subset(t, r.Passed, map[string]int{"queues": 1, "reminders": 1})
-	require.Subset(t, r.Reached, []string{
+	unreached := []string{
 		"a cluster with queues was restored",
 		"a delayed event was cancelled",
 		"a delayed event was sent on request",
 		"a cancelled event was replayed",
 		"an event that was sent on request was replayed",
 		"delayed poison was replayed",
-	})
+	}
+
+	// An emitter runs one job at a time, so the replays compete, and a run can miss one kind. Every run must pass.
+	const maxRuns = 12
+	for p.Seed = 1; p.Seed <= maxRuns && len(unreached) > 0; p.Seed++ {
+		r := passes(t, p)
+		require.Subset(t, r.Passed, map[string]int{"queues": 1, "reminders": 1})
+		unreached = slices.DeleteFunc(unreached, func(state string) bool { return slices.Contains(r.Reached, state) })
+	}
+	require.Empty(t, unreached)
 }
 
 func TestAnEventThatExpiresInALongRunIsNotLost(t *testing.T) {
