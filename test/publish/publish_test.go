@@ -33,7 +33,7 @@ func TestOthersBuildWithTheClientAndThePluginModuleOnceThePathIsSet(t *testing.T
 		listed := run(t, filepath.Join(repository, module), nil, "go", "list", "-test", "./...") // fails if an import is not found
 		require.True(t, strings.HasPrefix(listed, address), listed)
 	}
-	run(t, repository, nil, "go", "test", "-vet=off", ".") // the arrows and the links
+	run(t, repository, nil, "go", "test", "-vet=off", "./test/repo") // The import rules and the links must still hold.
 
 	publish(t, repository, "client", proxy)
 	publish(t, repository, "plugin", proxy)
