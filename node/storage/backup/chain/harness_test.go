@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -129,9 +130,9 @@ type harness struct {
 	uploader *Uploader
 	schedule *schedule
 
-	follows        bool
-	leaderProgress Progress // what another leader has reported
-	busyDuringFull bool     // entries arrive just before and just after a full backup freezes its state
+	follows        atomic.Bool // a test may change it while the Uploader runs
+	leaderProgress Progress    // what another leader has reported
+	busyDuringFull bool        // entries arrive just before and just after a full backup freezes its state
 
 	damaged uint64   // an entry that the Uploader cannot read, or 0
 	repairs []uint64 // the entries whose repair it has asked for
@@ -190,7 +191,7 @@ func (h *harness) restartUploader() {
 	h.schedule = &schedule{Uploader: h.uploader}
 }
 
-func (h *harness) IsLeader() bool      { return !h.follows }
+func (h *harness) IsLeader() bool      { return !h.follows.Load() }
 func (h *harness) Repair(index uint64) { h.repairs = append(h.repairs, index) }
 
 func (h *harness) Status() cluster.Status {

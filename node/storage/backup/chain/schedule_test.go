@@ -259,7 +259,7 @@ func TestCheckThatCannotListTheBucketChangesNothing(t *testing.T) {
 
 		// A follower that no leader has told anything finds the progress in the bucket.
 		h.store.setFault(nil)
-		h.follows = true
+		h.follows.Store(true)
 		h.restartUploader()
 		h.step()
 		require.Equal(t, h.Applied(), h.saved())

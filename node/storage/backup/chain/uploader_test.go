@@ -80,7 +80,7 @@ func TestUploaderOfAFollowerUploadsNothingAndGoesOnWhereTheLeaderStopped(t *test
 		h.leaderProgress, _ = h.uploader.Progress()
 		objects := len(h.store.objects)
 
-		h.follows = true
+		h.follows.Store(true)
 		h.restartUploader()
 		h.store.failOn("LIST", "") // so that only the leader's report can tell it
 		h.traffic(3)
@@ -91,7 +91,7 @@ func TestUploaderOfAFollowerUploadsNothingAndGoesOnWhereTheLeaderStopped(t *test
 		require.Equal(t, first, progress.Saved.Index)
 		require.Len(t, h.store.objects, objects)
 
-		h.follows = false
+		h.follows.Store(false)
 		h.store.setFault(nil)
 		h.wait(2 * time.Minute)
 		require.Equal(t, h.Applied(), h.saved())
